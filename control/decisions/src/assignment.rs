@@ -2,6 +2,7 @@
 //!
 //! [`assignment`] builds it from the whole state. [`crate::Tables`] produces the same in rows and
 //! differences, without reading the whole state.
+use crate::relays::{Reach, relays};
 use crate::{
     liveness::serves,
     spec::{network_of, node_local_networks},
@@ -321,8 +322,11 @@ fn peers(state: &State, node_id: &str, joined: &BTreeSet<&str>, all: bool) -> Ve
         let mut all = tasks.flat_map(|t| t.addresses()).chain(containers);
         all.any(|at| joined.contains(at.network_id.as_str()))
     };
+    let relays = relays(state, &state.nodes.values().filter_map(Reach::of).collect());
+    let all = all || relays.contains(node_id);
+    let is_relay = |id| state.ingress().is_some() && relays.contains(id);
     let others = state.nodes.values().filter(|n| n.id != node_id);
-    others.filter(|n| all || on_one(n)).filter_map(row).collect()
+    others.filter(|n| all || is_relay(&n.id) || on_one(n)).filter_map(row).collect()
 }
 
 /// Addresses on the node's networks, in order of network ids.

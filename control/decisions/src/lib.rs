@@ -37,6 +37,7 @@ pub mod protection;
 #[cfg(test)]
 mod random_events;
 mod registrations;
+mod relays;
 mod reports;
 mod rollbacks;
 mod rotation;

@@ -15,6 +15,7 @@ mod versioned_rows;
 use backlog::Backlog;
 pub use follow::Touched;
 
+use crate::relays::Reach;
 pub use difference::{EncodedDifference, Subscriber};
 use recent::Recent;
 use shoal_model::{
@@ -45,6 +46,10 @@ pub struct Tables {
     networks: BTreeMap<String, NetworkRows>,
     services: BTreeMap<String, ServiceEntry>,
     tasks: BTreeMap<String, TaskEntry>,
+    /// Number of nodes with each reach.
+    reaches: BTreeMap<Reach, usize>,
+    /// These nodes get [`ALL_NODES`], and are peers on the routing mesh's network, which all nodes get.
+    relays: BTreeSet<String>,
     /// Recently changed networks.
     recent: Recent,
     /// Nodes that the present update affects.
@@ -79,6 +84,8 @@ struct NodeRows {
     announced_on: BTreeMap<String, usize>,
     /// Its row for peers.
     peer: Option<PeerRow>,
+    reach: Option<Reach>,
+    is_relay: bool,
     /// Its single containers when it was last processed.
     attachments: Vec<ContainerAttachment>,
     down: bool,
@@ -231,6 +238,8 @@ impl Tables {
             membership_version: version,
             announced_on: BTreeMap::new(),
             peer: None,
+            reach: None,
+            is_relay: false,
             attachments: Vec::new(),
             down: true,
             silence: None,

@@ -96,7 +96,7 @@ impl Tables {
         let (first, rest) = (own.joined.keys(), own.joined.keys());
         let others = bugs::active(Bug::SendAllNetworks).then(|| self.networks.keys());
         let all_nodes = self.networks.get_key_value(ALL_NODES).map(|(key, _)| key);
-        let all_nodes = all_nodes.filter(|_| self.has_mesh_task(own));
+        let all_nodes = all_nodes.filter(|_| self.has_all_peers(own));
         let first = all_nodes.into_iter().chain(first);
         first
             .take_while(before)
@@ -107,14 +107,15 @@ impl Tables {
 
     fn joins(&self, own: &NodeRows, network: &String) -> bool {
         own.joined.contains_key(network)
-            || network == ALL_NODES && self.has_mesh_task(own)
+            || network == ALL_NODES && self.has_all_peers(own)
             || self.ingress.as_ref() == Some(network)
             || bugs::active(Bug::SendAllNetworks)
     }
 
-    /// Whether a node has a running task on the routing mesh's network.
-    fn has_mesh_task(&self, own: &NodeRows) -> bool {
+    /// Whether a node has a running task on the routing mesh's network, or is a relay.
+    fn has_all_peers(&self, own: &NodeRows) -> bool {
         self.ingress.as_ref().is_some_and(|id| own.joined.contains_key(id))
+            || own.is_relay
             || bugs::active(Bug::SendAllPeers)
     }
 

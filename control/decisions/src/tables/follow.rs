@@ -109,6 +109,9 @@ impl Tables {
         let has_other_peers = uses_routing_mesh && affected.networks.contains(ALL_NODES);
         touched.only_subnets = affected.only_subnets && !affected.all && !has_other_peers;
         touched.affected_nodes = affected.nodes;
+        if affected.networks.contains(ALL_NODES) {
+            touched.affected_nodes.extend(self.relays.iter().cloned());
+        }
         let networks = affected.networks.iter().filter(|id| !is_for_all_nodes(id));
         let networks = networks.filter_map(|id| self.networks.get(id));
         touched.affected_nodes.extend(networks.flat_map(|on| &on.nodes).cloned());
@@ -124,6 +127,9 @@ impl Tables {
         let mut more = BTreeSet::new();
         for id in &nodes {
             self.update_node(state, id, &mut more);
+        }
+        if !nodes.is_empty() {
+            self.update_relays(state);
         }
         for id in &services {
             self.update_service(state, id, &mut more);

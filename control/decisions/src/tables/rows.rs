@@ -4,6 +4,7 @@ use crate::assignment::{
     control_port, data_path_port, digest, drain_addr, host_names, is_announced, is_backend,
     may_have_container, network, no_relay, other_endpoints, ports_and_options,
 };
+use crate::relays::{Reach, relays};
 use shoal_model::{
     ALL_NODES, ContainerAttachment, MemberRow, NetAddresses, NodeState, PeerRow, Row, RowKey,
     Service, ServiceRow, State, Task,
@@ -106,6 +107,13 @@ impl Tables {
             self.update_peer_row(ALL_NODES, id);
             networks.iter().for_each(|network| self.update_peer_row(network, id));
         }
+        let reach = present.and_then(Reach::of);
+        if let Some(before) = std::mem::replace(&mut self.node(id).reach, reach) {
+            decrement(&mut self.reaches, &before);
+        }
+        if let Some(reach) = reach {
+            *self.reaches.entry(reach).or_default() += 1;
+        }
         // The node's role or state may have changed.
         self.mark_node_affected(id);
         let row = present.map(|node| Row::Node {
@@ -128,6 +136,25 @@ impl Tables {
         let containers = present.map(|node| node.attachments.as_slice()).unwrap_or_default();
         self.update_containers(id, containers);
         self.remove_empty_node(id);
+    }
+
+    /// Call this after nodes were updated.
+    pub(super) fn update_relays(&mut self, state: &State) {
+        let now = relays(state, &self.reaches.keys().copied().collect());
+        let before = std::mem::replace(&mut self.relays, now.clone());
+        for id in before.union(&now) {
+            let is_relay = now.contains(id);
+            if let Some(own) = self.nodes.get_mut(id)
+                && own.is_relay != is_relay
+            {
+                own.is_relay = is_relay;
+                own.membership_version = self.version;
+                self.mark_node_affected(id);
+            }
+            if let Some(ingress) = self.ingress.clone() {
+                self.update_peer_row(&ingress, id);
+            }
+        }
     }
 
     /// Updates the rows of a node's single containers. Each has a service of its own, which makes
@@ -213,7 +240,9 @@ impl Tables {
     fn update_peer_row(&mut self, network: &str, node: &str) {
         let of_all = network == ALL_NODES;
         let of_node = self.nodes.get(node);
-        let of_node = of_node.filter(|n| of_all || n.announced_on.contains_key(network));
+        let is_ingress = self.ingress.as_deref() == Some(network);
+        let of_node = of_node
+            .filter(|n| of_all || is_ingress && n.is_relay || n.announced_on.contains_key(network));
         let peer = of_node.and_then(|n| n.peer.as_ref());
         let row = peer.map(|p| Row::Peer(PeerRow { network_id: network.to_owned(), ..p.clone() }));
         let key = RowKey::Peer { network: network.to_owned(), node: node.to_owned() };

@@ -691,3 +691,39 @@ fn nodes_know_the_names_on_a_node_local_network_and_reach_them_without_the_tunne
         table(&agents).services.iter().find(|service| service.name == "cam").cloned().unwrap();
     assert_eq!(cam.tasks.len(), 1, "it has no address any more");
 }
+
+#[test]
+fn a_manager_is_a_peer_of_all_nodes_only_while_one_may_need_a_relay() {
+    let mut world = World::new();
+    for id in NODES {
+        world.node(id);
+        world.set_node(id, |node| {
+            node.description.as_mut().unwrap().control_addr = "192.0.2.1:2377".parse().ok();
+        });
+    }
+    world.set_node("n1", |node| node.manager_addr = Some("192.0.2.1:2377".into()));
+    world.run();
+    let mut tables = Tables::default();
+    let mut agents = NODES.map(Agent::new);
+    let mut peers_after = |change: fn(&mut shoal_model::Node)| {
+        world.set_node("n2", change);
+        tables.update(&world.state);
+        for (agent, id) in agents.iter_mut().zip(NODES) {
+            agent.receive(&tables, &world.state);
+            assert_same(agent, &world.state, id);
+        }
+        let mut anew = Tables::default();
+        while !anew.is_complete() {
+            anew.follow(&world.state, 1);
+        }
+        assert_equal(&anew, &tables, &world.state);
+        NODES.map(|id| assignment(&world.state, id).table.peers.len())
+    };
+    let star = [3, 1, 1, 1];
+    assert_eq!(peers_after(|n| n.status.addr = "192.0.2.1".into()), [0; 4]);
+    assert_eq!(peers_after(|n| n.status.addr = "198.51.100.1".into()), star);
+    assert_eq!(peers_after(|n| n.status.addr = "192.0.2.1".into()), [0; 4]);
+    assert_eq!(peers_after(|n| n.labels.extend([("shoal.relay".into(), "true".into())])), star);
+    assert_eq!(peers_after(|n| n.labels.clear()), [0; 4]);
+    assert_eq!(peers_after(|n| n.overlay.endpoint = "[2001:db8::1]:1".parse().ok()), star);
+}
