@@ -51,6 +51,7 @@ pub async fn init(
         options,
         hosts: &hosts,
         nodes: &nodes,
+        managers,
         packages: Packages::find(options, Some(first))?,
         ports: network.ports(request),
         network,
@@ -97,17 +98,18 @@ pub async fn add(
     let swarm = manager.read("/swarm").await.map_err(no_manager)?;
     let nodes = read_nodes(manager).await.map_err(no_manager)?;
     let hosts = require_all(options, results)?;
+    let managers = if role == Role::Manager { hosts.len() } else { 0 };
     let preparation = Preparation {
         options,
         hosts: &hosts,
         nodes: &nodes,
+        managers,
         packages: Packages::find(options, manager_host.as_ref())?,
         ports: network.ports(&swarm),
         network,
         open_firewall: joining.open_firewall,
     };
     preparation.run().await?;
-    let managers = if role == Role::Manager { hosts.len() } else { 0 };
     join_hosts(options, joining, &hosts, manager, managers).await
 }
 

@@ -17,6 +17,8 @@ pub(super) struct Preparation<'a> {
     pub(super) hosts: &'a [Host],
     /// The cluster's nodes, if it exists.
     pub(super) nodes: &'a [Node],
+    /// How many of the first hosts become managers. Workers need not accept connections.
+    pub(super) managers: usize,
     pub(super) packages: Packages<'a>,
     pub(super) network: Network,
     pub(super) ports: [Port; 2],
@@ -40,7 +42,7 @@ impl Preparation<'_> {
         let mut open = Vec::new();
         // These can only be tested after their firewalls have been opened.
         let mut closed = Vec::new();
-        for host in self.hosts {
+        for host in self.hosts.iter().take(self.managers) {
             let addresses = self.network.candidates(&host.facts);
             let peer = Peer { name: host.url().to_owned(), addresses };
             if self.open_firewall && host.facts.firewall.is_some() {
@@ -50,8 +52,11 @@ impl Preparation<'_> {
             }
         }
         for node in self.nodes.iter().filter(|node| node.is_working_manager()) {
-            let is_named =
-                self.hosts.iter().any(|host| host.membership.find(self.nodes) == Ok(node));
+            let is_named = self
+                .hosts
+                .iter()
+                .take(self.managers)
+                .any(|host| host.membership.find(self.nodes) == Ok(node));
             if !is_named && let Ok(address) = node.manager_address.parse::<SocketAddr>() {
                 open.push(Peer { name: node.name.clone(), addresses: vec![address] });
             }
