@@ -135,6 +135,16 @@ pub(crate) fn on_route_to(managers: &[SocketAddr]) -> Option<IpAddr> {
     v4.into_iter().chain(v6).find_map(source_for).filter(|own| !own.is_loopback())
 }
 
+/// This host's address on its default route in the family that `own` does not belong to.
+pub(crate) fn in_other_family(own: IpAddr) -> Option<IpAddr> {
+    // Only a default route covers the ranges for documentation (RFC 3849, RFC 5737).
+    let anywhere: IpAddr = match own {
+        IpAddr::V4(_) => Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
+        IpAddr::V6(_) => Ipv4Addr::new(203, 0, 113, 1).into(),
+    };
+    source_for(&SocketAddr::new(anywhere, CONTROL_PORT)).filter(|ip| is_global_unicast(*ip))
+}
+
 /// This host's address on its route to `to`. `None` without a route.
 pub(crate) fn source_for(to: &SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match to.is_ipv4() {

@@ -90,7 +90,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         knows_sharing: true,
         knows_drains: true,
         other_addr: None,
-        knows_call_backs: false,
+        knows_call_backs: true,
         knows_http: true,
         knows_moves: true,
         knows_failover: true,

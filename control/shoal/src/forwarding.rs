@@ -8,7 +8,7 @@ use axum::Router;
 use shoal_api::{Swarm, Tunnel, serve_connection};
 use shoal_common::{boxed, spawn};
 use shoal_feature_registration::Contact;
-use shoal_identity::NodeCertificate;
+use shoal_identity::{Dialer, NodeCertificate};
 use shoal_model::{AssignedTask, Overlay};
 use shoal_network::Ends;
 use shoal_node_server::{Connection, KnownManagers, NodeApi, NodeDrains, NodePaths};
@@ -18,16 +18,19 @@ const STARTING: &str = "its daemon is starting";
 
 /// This node's API for managers.
 #[derive(Default)]
-pub(crate) struct ForwardedApi(OnceLock<(Router, Weak<Membership>)>);
+pub(crate) struct ForwardedApi {
+    started: OnceLock<(Router, Weak<Membership>)>,
+    pub(crate) dialer: Dialer,
+}
 
 impl ForwardedApi {
     /// Serves these routes from now on. Only the first call counts.
     pub(crate) fn start(&self, routes: Router, membership: &Arc<Membership>) {
-        let _ = self.0.set((routes, Arc::downgrade(membership)));
+        let _ = self.started.set((routes, Arc::downgrade(membership)));
     }
 
     pub(crate) fn contact(&self) -> Contact {
-        let Some(membership) = self.0.get().and_then(|(_, it)| it.upgrade()) else {
+        let Some(membership) = self.started.get().and_then(|(_, it)| it.upgrade()) else {
             return Contact::None;
         };
         match membership.member() {
@@ -41,7 +44,7 @@ impl ForwardedApi {
 
 impl KnownManagers for ForwardedApi {
     fn is_manager(&self, node_id: &str) -> bool {
-        let Some((_, membership)) = self.0.get() else { return true }; // all calls are refused
+        let Some((_, membership)) = self.started.get() else { return true }; // all calls are refused
         let managers = membership.upgrade().map(|membership| membership.info().remote_managers);
         managers.into_iter().flatten().any(|(known, _)| known == node_id)
     }
@@ -52,13 +55,13 @@ pub(crate) struct OnceStarted(pub(crate) Arc<ForwardedApi>);
 
 impl KnownManagers for OnceStarted {
     fn is_manager(&self, node_id: &str) -> bool {
-        self.0.0.get().is_some() && self.0.is_manager(node_id)
+        self.0.started.get().is_some() && self.0.is_manager(node_id)
     }
 }
 
 impl NodeApi for ForwardedApi {
     fn serve(&self, connection: Connection) -> Result<(), String> {
-        let (routes, _) = self.0.get().ok_or(STARTING)?;
+        let (routes, _) = self.started.get().ok_or(STARTING)?;
         spawn(serve_connection(connection, routes.clone()));
         Ok(())
     }
@@ -67,7 +70,7 @@ impl NodeApi for ForwardedApi {
 #[boxed]
 impl NodePaths for ForwardedApi {
     async fn probe(&self) -> Result<Overlay, String> {
-        let (_, membership) = self.0.get().ok_or(STARTING)?;
+        let (_, membership) = self.started.get().ok_or(STARTING)?;
         let membership = membership.upgrade().ok_or("its daemon is shutting down")?;
         membership.overlay(true).await.map_err(|error| error.message)
     }
@@ -77,7 +80,7 @@ impl NodePaths for ForwardedApi {
 #[boxed]
 impl NodeDrains for ForwardedApi {
     async fn identify(&self, asker: &str, connections: &[Ends]) -> Option<Vec<bool>> {
-        let member = self.0.get()?.1.upgrade()?.member()?;
+        let member = self.started.get()?.1.upgrade()?.member()?;
         member.agent.identify(asker, connections).await
     }
 }
@@ -85,7 +88,11 @@ impl NodeDrains for ForwardedApi {
 #[boxed]
 impl shoal_volume_copies::Member for ForwardedApi {
     fn certificate(&self) -> Option<Arc<NodeCertificate>> {
-        Some(self.0.get()?.1.upgrade()?.member()?.certificate.borrow().clone())
+        Some(self.started.get()?.1.upgrade()?.member()?.certificate.borrow().clone())
+    }
+
+    fn dialer(&self) -> &Dialer {
+        &self.dialer
     }
 
     fn has_left(&self) -> bool {
@@ -93,7 +100,7 @@ impl shoal_volume_copies::Member for ForwardedApi {
     }
 
     async fn provide_image(&self, task: &AssignedTask) -> Result<(), String> {
-        let member = self.0.get().and_then(|(_, membership)| membership.upgrade()?.member());
+        let member = self.started.get().and_then(|(_, membership)| membership.upgrade()?.member());
         member.ok_or(STARTING)?.agent.provide_image(task).await
     }
 }

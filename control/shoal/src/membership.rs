@@ -37,7 +37,7 @@ use shoal_agent::{Agent, AgentConfig};
 use shoal_api::DaemonInfo;
 use shoal_common::{spawn, supervised};
 use shoal_containers::Runtime;
-use shoal_identity::{CertificateDir, KeyLock, NodeCertificate};
+use shoal_identity::{CertificateDir, Dialer, KeyLock, NodeCertificate, RelayHandler};
 use shoal_image_sharing::Exchange;
 use shoal_images::ImageStore;
 use shoal_links::Links;
@@ -71,6 +71,8 @@ pub(crate) struct Host {
     pub(crate) puller: Arc<Puller>,
     pub(crate) exchange: Arc<Exchange>,
     pub(crate) server: Arc<PeerServer>,
+    pub(crate) dialer: Dialer,
+    pub(crate) relay: RelayHandler,
     pub(crate) links: Links,
     pub(crate) traffic: Arc<TrafficReaders>,
 }
@@ -157,6 +159,7 @@ impl Membership {
             managers: record.managers.clone(),
             description: NodeDescription {
                 control_addr: Some(record.advertise),
+                other_addr: record.other_addr(),
                 listen_port: Some(record.listen().port()).filter(|p| *p != record.advertise.port()),
                 ..description(&self.host.daemon)
             },
@@ -164,6 +167,7 @@ impl Membership {
             puller: Arc::clone(&self.host.puller),
             exchange: Arc::clone(&self.host.exchange),
             server: Arc::clone(&self.host.server),
+            dialer: self.host.dialer.clone(),
             listen: record.listen(),
             control_addr: record.advertise,
             own_manager: record.own_manager(),
@@ -302,6 +306,8 @@ impl Membership {
             advertise,
             unlock_key: None,
             routes,
+            dialer: self.host.dialer.clone(),
+            relay: self.host.relay.clone(),
             api_host: self.host.api_host.clone(),
             features: crate::features::of_managers(),
         }

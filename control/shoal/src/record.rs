@@ -1,7 +1,8 @@
 //! A node's membership as saved on disk, without its certificate. It is written last when the node
 //! joins, and removed first when it leaves.
 use crate::addresses::{
-    CONTROL_PORT, advertise, behind, data_path, interface, listen, listen_for, on_route_to,
+    CONTROL_PORT, advertise, behind, data_path, in_other_family, interface, listen, listen_for,
+    on_route_to,
 };
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
@@ -105,6 +106,18 @@ impl Record {
             bound => bound,
         };
         SocketAddr::new(ip, listen.port())
+    }
+
+    /// The control port in the family that it does not advertise. `None` also if the operator has
+    /// confined the control port or the overlay to one address.
+    pub(crate) fn other_addr(&self) -> Option<SocketAddr> {
+        let listen = self.listen();
+        let advertised = self.advertise.ip();
+        if !listen.ip().is_unspecified() || self.data_path != advertised || advertised.is_loopback()
+        {
+            return None;
+        }
+        Some(SocketAddr::new(in_other_family(advertised)?, listen.port()))
     }
 
     /// The host's own address that the overlay uses.

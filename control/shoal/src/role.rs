@@ -11,7 +11,9 @@ use crate::membership::{Host, Member};
 use anyhow::{Context, Result, bail};
 use shoal_agent::{DesiredTls, renew};
 use shoal_decisions::renewal_at;
-use shoal_identity::{CertificateDir, KeyLock, NodeCertificate, Trust, chain};
+use shoal_identity::{
+    CertificateDir, Dialer, KeyLock, NodeCertificate, RelayHandler, Trust, chain,
+};
 use shoal_manager::{Manager, ManagerConfig};
 use shoal_model::Role;
 use shoal_node_server::PeerServer;
@@ -44,6 +46,8 @@ pub(crate) struct RoleContext {
     state_dir: PathBuf,
     api_host: String,
     server: Arc<PeerServer>,
+    dialer: Dialer,
+    relay: RelayHandler,
 }
 
 impl RoleContext {
@@ -53,6 +57,8 @@ impl RoleContext {
             state_dir: host.state_dir.clone(),
             api_host: host.api_host.clone(),
             server: Arc::clone(&host.server),
+            dialer: host.dialer.clone(),
+            relay: host.relay.clone(),
         }
     }
 
@@ -63,6 +69,8 @@ impl RoleContext {
             advertise: member.record.advertise,
             unlock_key: member.unlock_key(),
             routes: self.server.routes(),
+            dialer: self.dialer.clone(),
+            relay: self.relay.clone(),
             api_host: self.api_host.clone(),
             features: crate::features::of_managers(),
         }

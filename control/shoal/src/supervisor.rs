@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use shoal_agent::{Follower, FollowerConfig, uplink};
 use shoal_common::{RepeatedErrors, spawn_blocking};
 use shoal_floating_addresses::{Contact, Holder};
-use shoal_identity::CertificateDir;
+use shoal_identity::{CallBackBroker, CertificateDir, Dialer};
 use shoal_network::{ClusterSettings, NodePlane, OwnNetworks};
 use std::{env, ffi::OsString, io, process, sync::Arc, thread, time::Duration};
 use tokio::{task::JoinSet, time::timeout};
@@ -101,7 +101,15 @@ fn keep_leases(DaemonArguments { data_root, exec_root, .. }: &DaemonArguments) {
     if let Ok(Some(certificate)) = CertificateDir::new(data_root).load() {
         let duties = data_root.join("volumes").join(shoal_volumes::STANDBY_DIRECTORY);
         let leases = shoal_containers::Leases::beside(&exec_root.join("containers"));
-        shoal_common::spawn(shoal_standbys::renew_saved_leases(duties, leases, certificate));
+        let session = presence::saved_session(data_root);
+        let broker = session.map(|session| Arc::new(session) as Arc<dyn CallBackBroker>);
+        shoal_common::spawn(async move {
+            let dialer = Dialer::default();
+            if let Some(broker) = &broker {
+                dialer.set_broker(broker);
+            }
+            shoal_standbys::renew_saved_leases(duties, leases, dialer, certificate).await;
+        });
     }
 }
 

@@ -185,6 +185,7 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
         exchange: shoal_image_sharing::Exchange::new(
             images.clone(),
             tokio::sync::watch::channel(None).1,
+            Default::default(),
         ),
         builder: Builder::open(builds, images.clone()).await,
         balancing: Arc::clone(&swarm) as _,

@@ -105,7 +105,7 @@ impl Standbys {
             }
         };
         tokio::join!(
-            renewal::run(&self.node, &leases, || self.member.certificate()),
+            renewal::run(&self.node, &leases, self.member.dialer(), || self.member.certificate()),
             chores,
             self.fetch_images()
         );

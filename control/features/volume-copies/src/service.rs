@@ -11,7 +11,7 @@ use futures_util::{
 use parking_lot::Mutex;
 use shoal_common::{boxed, spawn_blocking};
 use shoal_containers::{ContainerState, Runtime};
-use shoal_identity::{NodeCertificate, Peer};
+use shoal_identity::{Dialer, NodeCertificate, Peer};
 use shoal_model::AssignedTask;
 use shoal_node_server::{KnownManagers, check_caller};
 use shoal_rpc::{
@@ -41,6 +41,8 @@ const CLEAN_INTERVAL: Duration = Duration::from_secs(3_600);
 pub trait Member: KnownManagers {
     /// Its certificate.
     fn certificate(&self) -> Option<Arc<NodeCertificate>>;
+    /// Connects to other nodes.
+    fn dialer(&self) -> &Dialer;
     /// Whether it is known to be in no cluster.
     fn has_left(&self) -> bool;
     /// Gets the image of a task that will come to this node. The error is for users.

@@ -149,9 +149,8 @@ impl Link {
         let unreachable = |error| Status::unavailable(chain(&error));
         let certificate = member.certificate().ok_or_else(ended)?;
         let tls = node_config(&certificate, &first.node_id).map_err(unreachable)?;
-        let addr = first.addr.parse().map_err(refused)?;
-        let mut source =
-            VolumesClient::new(connect_for_bulk(addr, tls).await.map_err(unreachable)?);
+        let to = member.dialer().node(&first.node_id, first.addr.parse().map_err(refused)?);
+        let mut source = VolumesClient::new(connect_for_bulk(to, tls).await.map_err(unreachable)?);
         let (orders, queued) = mpsc::channel(4);
         orders
             .send(FetchOrder { kind: Some(Kind::Volume(first.volume.clone())) })

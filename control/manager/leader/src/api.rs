@@ -8,6 +8,7 @@ mod names;
 mod networks;
 mod nodes;
 mod paths;
+mod promotion;
 mod rehearsal;
 pub(crate) mod root;
 mod services;

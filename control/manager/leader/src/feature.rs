@@ -57,7 +57,12 @@ pub struct NewTerm {
 impl NewTerm {
     /// Creates the polling of nodes for a subject.
     pub fn polls<T: Subject>(&self, subject: T) -> Arc<Polls<T>> {
-        Polls::new(subject, self.manager.store().clone(), self.manager.0.credentials.subscribe())
+        Polls::new(
+            subject,
+            self.manager.store().clone(),
+            self.manager.0.credentials.subscribe(),
+            self.manager.0.dialer.clone(),
+        )
     }
 
     /// What the leader knows about the nodes' HTTP proxies.

@@ -238,7 +238,7 @@ async fn start(
     supervisor.start("requests", requests.clone(), Requests::run);
     let scaler = ScalerTask::new(store.clone(), traffic.clone(), http.clone());
     supervisor.start("scaling", scaler.clone(), ScalerTask::run);
-    let moves = Moves::new(store.clone(), shared.credentials.subscribe());
+    let moves = Moves::new(store.clone(), shared.credentials.subscribe(), shared.dialer.clone());
     supervisor.start("moves", moves.clone(), Moves::run);
     supervisor.start("marks", moves.clone(), Moves::keep_marks);
     let new_term =

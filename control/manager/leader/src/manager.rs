@@ -18,7 +18,10 @@ use crate::{
 };
 use parking_lot::Mutex;
 use shoal_common::{boxed, has_panicked, spawn_blocking, unless_missing};
-use shoal_identity::{NodeCertificate, RaftListener, server_config};
+use shoal_identity::{
+    ControlListener, Dialer, NodeCertificate, RaftListener, RelayHandler, Switchboard,
+    server_config,
+};
 use shoal_model::{Role, Timestamp};
 use shoal_rpc::{
     certificates_server::CertificatesServer, control_server::ControlServer,
@@ -76,6 +79,10 @@ pub struct ManagerConfig {
     pub unlock_key: Option<String>,
     /// gRPC services that this node offers at the same address whether it is a manager or not.
     pub routes: Routes,
+    /// Connects to other nodes.
+    pub dialer: Dialer,
+    /// Takes the connections to the same address that are for the overlay's relay.
+    pub relay: RelayHandler,
     /// A unix socket of this node's API, as for `--host`. Scheduled backups use it.
     pub api_host: String,
     /// The features that the manager runs, in the order of their findings.
@@ -99,6 +106,8 @@ pub(crate) struct Shared {
     pub(crate) cluster_id: String,
     pub(crate) advertise: SocketAddr,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) dialer: Dialer,
+    pub(crate) switchboard: Switchboard,
     /// Directory of the store.
     pub(crate) dir: PathBuf,
     pub(crate) api_host: String,
@@ -484,6 +493,8 @@ impl Start {
             advertise: self.config.advertise,
             peers: self.peers,
             dir: self.config.store_dir(),
+            dialer: self.config.dialer,
+            switchboard: Switchboard::default(),
             api_host: self.config.api_host,
             features: self.config.features.into_iter().filter_map(Installed::new).collect(),
             term: watch::Sender::new(None),
@@ -499,6 +510,9 @@ impl Start {
             raft: self.raft,
             _threads: self.threads,
         });
+        let listener = ControlListener::from(listener)
+            .with_relay(self.config.relay)
+            .with_switchboard(shared.switchboard.clone());
         shared.serve(listener, self.config.routes);
         let connecting = shared.clone();
         shared.tasks.spawn(boxed(async move {
@@ -518,7 +532,7 @@ impl Start {
 }
 
 impl Shared {
-    fn serve(self: &Arc<Shared>, listener: TcpListener, routes: Routes) {
+    fn serve(self: &Arc<Shared>, listener: ControlListener, routes: Routes) {
         let raft = RaftServer::new(RaftService(self.clone()));
         let raft = raft
             .max_decoding_message_size(MAX_RAFT_MESSAGE)

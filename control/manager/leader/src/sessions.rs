@@ -11,6 +11,7 @@
 //! | `messages`, `generations` | assignments as messages, and their numbers |
 //! | `follower` | whether a supervisor keeps up with its tables |
 //! | `broker` | logs of tasks, from nodes to readers |
+//! | `call_backs` | connections to nodes that accept none |
 //! | `paths` | what nodes report of their paths to other nodes |
 //! | `health` | what nodes report of their own health |
 //! | `images` | which node gets an image from which other |
@@ -20,6 +21,7 @@
 mod attachments;
 pub(crate) mod bans;
 pub(crate) mod broker;
+mod call_backs;
 pub(crate) mod dispatcher;
 mod follower;
 mod generations;

@@ -25,7 +25,7 @@ use futures_util::Stream;
 use parking_lot::Mutex;
 use shoal_common::{boxed, supervised};
 use shoal_containers::Runtime;
-use shoal_identity::NodeCertificate;
+use shoal_identity::{CallBackBroker, Dialer, NodeCertificate};
 use shoal_image_sharing::Exchange;
 use shoal_images::ImageStore;
 use shoal_lb::{Counters, FlowUsage};
@@ -76,6 +76,8 @@ pub struct AgentConfig {
     pub exchange: Arc<Exchange>,
     /// The node's server for other nodes.
     pub server: Arc<PeerServer>,
+    /// Connects to other nodes. The agent requests its call-backs.
+    pub dialer: Dialer,
     /// Address on which a worker serves other nodes. On a manager, the manager's server does that.
     pub listen: SocketAddr,
     /// Address and port at which other nodes reach this node's control port.
@@ -98,6 +100,8 @@ pub struct Agent {
     health: Arc<HealthMonitor>,
     node_plane: Arc<NodePlane>,
     config: SessionConfig,
+    /// The dialer uses it until the agent is dropped.
+    _broker: Arc<dyn CallBackBroker>,
     session: watch::Receiver<SessionState>,
     assignments: watch::Receiver<Option<Arc<NodeAssignment>>>,
     tasks: Mutex<JoinSet<()>>,
@@ -136,6 +140,7 @@ impl Agent {
         reported.grants = crate::grants::grants(&runtime);
         inventory::describe_volumes(runtime.volumes(), &mut reported);
         let context = Arc::new(RunnerContext {
+            dialer: config.dialer.clone(),
             reported: watch::Sender::new(reported),
             wanted: Mutex::default(),
             network_owners: Mutex::default(),
@@ -175,6 +180,8 @@ impl Agent {
             own_manager: Some((config.control_addr, config.own_manager)),
         };
         config.plane.set_managers(Arc::new(session_config.clone()));
+        let broker: Arc<dyn CallBackBroker> = Arc::new(session_config.clone());
+        config.dialer.set_broker(&broker);
         let data_root = config.state_dir.parent().unwrap_or(&config.state_dir).to_owned();
         let health = Arc::new(HealthMonitor::new(HealthSources {
             plane: Arc::clone(&plane),
@@ -241,6 +248,7 @@ impl Agent {
             health,
             node_plane: config.plane,
             config: session_config,
+            _broker: broker,
             session,
             assignments: assigned,
             tasks: Mutex::new(tasks),
@@ -285,6 +293,13 @@ impl Agent {
             let changed = description.engine_labels != labels;
             description.engine_labels = labels;
             changed
+        });
+    }
+
+    /// Changes the node's address in the other family, and sends it to the managers.
+    pub fn set_other_addr(&self, addr: Option<SocketAddr>) {
+        self.config.description.send_if_modified(|description| {
+            std::mem::replace(&mut description.other_addr, addr) != addr
         });
     }
 

@@ -69,7 +69,12 @@ async fn of_others(context: &RunnerContext, node: CallerNode, mut all: Vec<Ends>
         CallerNode::Own => context.plane.identify(None, &all).await,
         CallerNode::Other(node, addr) => {
             let own = context.certificate.borrow().clone();
-            match timeout(ANSWER, shoal_node_server::identify(&own, &node, addr, &all)).await {
+            match timeout(
+                ANSWER,
+                shoal_node_server::identify(&context.dialer, &own, &node, addr, &all),
+            )
+            .await
+            {
                 Ok(Ok(answer)) => answer,
                 failure => {
                     tracing::debug!(node, ?failure, "a node does not name its proxy's connections");

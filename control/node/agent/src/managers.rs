@@ -224,9 +224,11 @@ mod tests {
     }
 
     fn managers_info(managers: &[u8], leader: &str) -> ManagersInfo {
-        let managers = managers
-            .iter()
-            .map(|n| ManagerAddress { node_id: format!("m{n}"), addr: addr(*n).to_string() });
+        let managers = managers.iter().map(|n| ManagerAddress {
+            node_id: format!("m{n}"),
+            addr: addr(*n).to_string(),
+            other_addr: String::new(),
+        });
         ManagersInfo {
             managers: managers.collect(),
             leader: leader.to_owned(),

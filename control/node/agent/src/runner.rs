@@ -79,6 +79,7 @@ pub(crate) enum Order {
 
 /// Shared by all runners.
 pub(crate) struct RunnerContext {
+    pub(crate) dialer: shoal_identity::Dialer,
     pub(crate) node_id: String,
     pub(crate) certificate: watch::Receiver<Arc<shoal_identity::NodeCertificate>>,
     pub(crate) description: NodeDescription,

@@ -2,7 +2,9 @@
 //!
 //! It is one tokio task, which reconnects to the leader, with growing delays, until it is
 //! cancelled.
+mod call_backs;
 mod config;
+mod families;
 mod handler;
 mod subscriptions;
 
@@ -203,6 +205,9 @@ impl<B: SessionHandler> Session<B> {
                 }
                 match received.kind {
                     Some(Kind::CheckTunnels(tunnels)) => drop(ask.send_replace(tunnels.nodes)),
+                    Some(Kind::CallBack(ticket)) => {
+                        call_backs::answer(&self.config, manager, &ticket)
+                    }
                     _ => {
                         self.handle_message(received, assembler, &mut subscriptions, &tx, timing)
                             .await?;
@@ -359,7 +364,7 @@ impl<B: SessionHandler> Session<B> {
                     .clamp(INITIAL_TIMING.max_retry_delay, MAX_RETRY_DELAY);
                 timing.send_replace(SessionTiming { heartbeat_interval, max_retry_delay });
             }
-            Some(Kind::HeartbeatAck(_) | Kind::CheckTunnels(_)) | None => {}
+            Some(Kind::HeartbeatAck(_) | Kind::CheckTunnels(_) | Kind::CallBack(_)) | None => {}
         }
         Ok(())
     }

@@ -83,7 +83,8 @@ impl Exchange {
         let leader = self.leader.borrow().clone().ok_or(FetchError::NoLeader)?;
         let addr = source.addr.parse().map_err(|_| FetchError::Address(source.addr.clone()))?;
         let tls = node_config(&leader.certificate, &source.node_id)?;
-        let from = Layers::new(connect_for_bulk(addr, tls).await?);
+        let from =
+            Layers::new(connect_for_bulk(self.dialer.node(&source.node_id, addr), tls).await?);
         let manifests = self.manifests(&from, source, wanted).await?;
         let config_json = fetch_small(&from, &source.id).await?;
         if digest_of(&config_json) != source.id {

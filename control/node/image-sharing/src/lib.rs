@@ -28,6 +28,7 @@ pub use layers::Uploads;
 pub use provide::{ProvideError, Wanted};
 
 use leader::Leader;
+use shoal_identity::Dialer;
 use shoal_images::ImageStore;
 use shoal_rpc::layers_server::LayersServer;
 use std::{
@@ -48,6 +49,7 @@ pub struct Exchange {
     releasing: tokio::sync::Mutex<()>,
     tickets: AtomicU64,
     uplink: Arc<Uplink>,
+    dialer: Dialer,
 }
 
 impl Exchange {
@@ -56,6 +58,7 @@ impl Exchange {
     pub fn new(
         images: Arc<ImageStore>,
         addr: watch::Receiver<Option<SocketAddr>>,
+        dialer: Dialer,
     ) -> Arc<Exchange> {
         Arc::new(Exchange {
             images,
@@ -64,6 +67,7 @@ impl Exchange {
             releasing: tokio::sync::Mutex::default(),
             tickets: AtomicU64::default(),
             uplink: Arc::default(),
+            dialer,
         })
     }
 

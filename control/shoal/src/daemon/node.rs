@@ -57,7 +57,8 @@ impl Node {
         let guests =
             Guests::open(Arc::clone(&plane) as _, state_dir.clone(), arguments.guest_port)?;
         let (addr, served_at) = watch::channel(None);
-        let exchange = Exchange::new(Arc::clone(&engine.images), served_at);
+        let dialer = background.forwarded.dialer.clone();
+        let exchange = Exchange::new(Arc::clone(&engine.images), served_at, dialer.clone());
         let services = background.start_node_services(&engine.runtime, &exchange);
         let membership = Membership::resume(Host {
             state_dir,
@@ -71,6 +72,8 @@ impl Node {
             puller: Arc::clone(&engine.puller),
             exchange: Arc::clone(&exchange),
             server: PeerServer::new(services, addr),
+            dialer,
+            relay: Default::default(),
             links: Links::new()?,
             traffic: TrafficReaders::new(span_queue(
                 arguments.otlp_endpoint.clone(),

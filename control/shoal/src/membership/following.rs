@@ -23,11 +23,19 @@ use std::{
 /// Time between two looks at the host's address. A silent node is down after three seconds.
 const INTERVAL: Duration = Duration::from_millis(500);
 
+/// Intervals between two looks at its address in the other family, which few connections depend on.
+const OTHER_FAMILY_INTERVALS: u64 = 10;
+
 pub(super) async fn run(membership: Weak<Membership>) {
-    loop {
+    for round in 1_u64.. {
         tick(INTERVAL).await;
         let Some(membership) = membership.upgrade() else { return };
         membership.follow_address().await;
+        if round.is_multiple_of(OTHER_FAMILY_INTERVALS)
+            && let Some(member) = membership.member()
+        {
+            member.agent.set_other_addr(member.record.other_addr());
+        }
     }
 }
 

@@ -17,6 +17,7 @@ impl NodeApis for Membership {
         let addr = addr.ok_or_else(|| unavailable("it has not reported an address for that"))?;
         let certificate = member.certificate.borrow().clone();
         let tls = node_config(&certificate, &node.id).map_err(|e| unknown(e.into()))?;
-        shoal_node_server::connect(addr, tls).await.map_err(|e| unavailable(&e.to_string()))
+        let to = self.host.dialer.node(&node.id, addr);
+        shoal_node_server::connect(to, tls).await.map_err(|e| unavailable(&e.to_string()))
     }
 }

@@ -3,15 +3,25 @@
 mod acceptor;
 mod authorized;
 mod client;
+mod dialer;
+mod listener;
+mod preamble;
 mod round_trip;
 mod server;
+mod switchboard;
+mod ticket;
 
 pub use acceptor::MAX_CONNECTIONS;
 pub use client::{
     CLIENT_KEEPALIVE_TIMEOUT, connect, connect_for_bulk, connect_for_streams, connect_measured,
-    connect_quietly, connect_within, fetch_clock_offset, fetch_root,
+    connect_quietly, connect_to_node, connect_within, fetch_clock_offset, fetch_root,
 };
+pub use dialer::{CallBackBroker, Destination, Dialer};
+pub use listener::{ControlListener, RelayHandler};
+pub use preamble::RELAY_ALPN;
 pub use server::{RaftListener, serve};
+pub use switchboard::{Booking, Switchboard, TooManyCallBacks};
+pub use ticket::{Rendezvous, Ticket};
 
 use rustls::{AlertDescription, CertificateError, OtherError};
 use std::{error::Error, io, time::Duration};

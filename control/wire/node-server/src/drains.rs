@@ -1,7 +1,7 @@
 //! The call by which the node of a stopping task asks which connections are those of another node's proxy.
 use crate::ConnectError;
 use shoal_common::boxed;
-use shoal_identity::{CONNECT_TIMEOUT, NodeCertificate, Peer, connect_within, node_config};
+use shoal_identity::{Dialer, NodeCertificate, Peer, connect_to_node, node_config};
 use shoal_rpc::{
     DrainAnswer, DrainQuestion, TaskConnection,
     drains_client::DrainsClient,
@@ -59,12 +59,13 @@ fn read(question: &DrainQuestion) -> Option<Vec<Ends>> {
 /// If the node cannot be reached, or refuses.
 #[boxed]
 pub async fn identify(
+    dialer: &Dialer,
     own: &NodeCertificate,
     node: &str,
     addr: SocketAddr,
     connections: &[Ends],
 ) -> Result<Vec<bool>, ConnectError> {
-    let channel = connect_within(CONNECT_TIMEOUT, None, addr, node_config(own, node)?).await?;
+    let channel = connect_to_node(dialer.node(node, addr), node_config(own, node)?).await?;
     let written = |(from, to): &Ends| TaskConnection { from: from.to_string(), to: to.to_string() };
     let question = DrainQuestion { connections: connections.iter().map(written).collect() };
     Ok(DrainsClient::new(channel).identify(question).await?.into_inner().of_proxy)

@@ -116,7 +116,7 @@ async fn bytes_go_both_ways_and_answers_go_on_after_the_end_of_input() {
     let api = Echo { manager: manager.identity().node_id.clone(), starting: false };
     let addr = start(&worker, api).await;
     let tls = node_config(&manager, &worker.identity().node_id).unwrap();
-    let (mut from, mut to) = split(connect(addr, tls).await.unwrap());
+    let (mut from, mut to) = split(connect(addr.into(), tls).await.unwrap());
     let sent: Vec<u8> = (0..3_000_000_u32).map(|n| n as u8).collect();
     let expected = [&sent[..], b"bye"].concat();
     tokio::spawn(async move {
@@ -143,7 +143,7 @@ async fn only_present_managers_are_served() {
         (&present, busy, "the daemon is starting"),
     ] {
         let tls = node_config(caller, &worker.identity().node_id).unwrap();
-        let refusal = connect(addr, tls.clone()).await.unwrap_err().to_string();
+        let refusal = connect(addr.into(), tls.clone()).await.unwrap_err().to_string();
         assert!(refusal.contains(words), "{refusal}");
         let refusal = probe_paths(addr, tls).await.unwrap_err().to_string();
         assert!(refusal.contains(words), "{refusal}");
@@ -151,5 +151,5 @@ async fn only_present_managers_are_served() {
     let tls = node_config(&present, &worker.identity().node_id).unwrap();
     assert_eq!(probe_paths(addr, tls).await.unwrap().mtu, 1_420);
     let tls = node_config(&present, &other.identity().node_id).unwrap();
-    assert!(connect(addr, tls).await.is_err(), "another node answers there");
+    assert!(connect(addr.into(), tls).await.is_err(), "another node answers there");
 }

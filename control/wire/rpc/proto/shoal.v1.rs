@@ -166,7 +166,7 @@ pub struct Resync {}
 pub struct ManagerMessage {
     #[prost(
         oneof = "manager_message::Kind",
-        tags = "1, 2, 3, 4, 16, 17, 18, 19, 20, 21, 22"
+        tags = "1, 2, 3, 4, 16, 17, 18, 19, 20, 21, 22, 23"
     )]
     pub kind: ::core::option::Option<manager_message::Kind>,
 }
@@ -197,12 +197,26 @@ pub mod manager_message {
         /// peers of the node that send no heartbeats
         #[prost(message, tag = "22")]
         CheckTunnels(super::Tunnels),
+        /// another node waits for a connection to this one
+        #[prost(message, tag = "23")]
+        CallBack(super::CallBackTicket),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Tunnels {
     #[prost(string, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallBackRequest {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+}
+/// Its holder sends it on a new TCP connection to the leader, which joins that connection to the other node's.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CallBackTicket {
+    #[prost(bytes = "vec", tag = "1")]
+    pub ticket: ::prost::alloc::vec::Vec<u8>,
 }
 /// Answers a heartbeat. Also sent while the node has to wait for the manager.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -239,6 +253,9 @@ pub struct ManagerAddress {
     /// host:port
     #[prost(string, tag = "2")]
     pub addr: ::prost::alloc::string::String,
+    /// the same in the other address family; empty: it has none
+    #[prost(string, tag = "3")]
+    pub other_addr: ::prost::alloc::string::String,
 }
 /// Sent at the beginning of a session and when it changes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1758,6 +1775,28 @@ pub mod dispatcher_client {
                 .insert(GrpcMethod::new("shoal.v1.Dispatcher", "ReportTraffic"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// Asks a node that the caller cannot connect to for a call-back. Returns the caller's ticket.
+        pub async fn request_call_back(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CallBackRequest>,
+        ) -> std::result::Result<tonic::Response<super::CallBackTicket>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/shoal.v1.Dispatcher/RequestCallBack",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("shoal.v1.Dispatcher", "RequestCallBack"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1857,6 +1896,11 @@ pub mod dispatcher_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::TrafficReport>>,
         ) -> std::result::Result<tonic::Response<super::TrafficAck>, tonic::Status>;
+        /// Asks a node that the caller cannot connect to for a call-back. Returns the caller's ticket.
+        async fn request_call_back(
+            &self,
+            request: tonic::Request<super::CallBackRequest>,
+        ) -> std::result::Result<tonic::Response<super::CallBackTicket>, tonic::Status>;
     }
     /// Between a node's agent and the leader. Callers: all nodes, each for itself.
     #[derive(Debug)]
@@ -2512,6 +2556,51 @@ pub mod dispatcher_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/shoal.v1.Dispatcher/RequestCallBack" => {
+                    #[allow(non_camel_case_types)]
+                    struct RequestCallBackSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<
+                        T: Dispatcher,
+                    > tonic::server::UnaryService<super::CallBackRequest>
+                    for RequestCallBackSvc<T> {
+                        type Response = super::CallBackTicket;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CallBackRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::request_call_back(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RequestCallBackSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -178,7 +178,13 @@ impl Work {
     fn follow(&self, source: &Source) -> Result<(), Status> {
         let mut link = wait(&self.ended, async {
             let certificate = self.member.certificate();
-            let writer = link::connect(certificate.as_deref(), &source.writer, source.addr).await?;
+            let writer = link::connect(
+                self.member.dialer(),
+                certificate.as_deref(),
+                &source.writer,
+                source.addr,
+            )
+            .await?;
             Link::open(writer, self.id, self.ended.clone()).await
         })?;
         let replica = self.replica(source.volumes.len());

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt as _, unfold};
 use serde::{Deserialize, Serialize};
-use shoal_identity::{NodeCertificate, chain, connect_for_bulk, node_config};
+use shoal_identity::{Dialer, NodeCertificate, chain, connect_for_bulk, node_config};
 use shoal_model::standby::{PairId, Round};
 use shoal_rpc::{StandbyPiece, standby_client::StandbyClient};
 use shoal_volume_copies::{Description, HEARTBEAT, refused};
@@ -58,6 +58,7 @@ pub(super) struct Link {
 }
 
 pub(super) async fn connect(
+    dialer: &Dialer,
     certificate: Option<&NodeCertificate>,
     node: &str,
     addr: Option<SocketAddr>,
@@ -65,7 +66,10 @@ pub(super) async fn connect(
     let (certificate, addr) = certificate.zip(addr).ok_or_else(|| lost(()))?;
     let unreachable = |error| Status::unavailable(chain(&error));
     let tls = node_config(certificate, node).map_err(unreachable)?;
-    connect_for_bulk(addr, tls).await.map(StandbyClient::new).map_err(unreachable)
+    connect_for_bulk(dialer.node(node, addr), tls)
+        .await
+        .map(StandbyClient::new)
+        .map_err(unreachable)
 }
 
 fn piece(word: &Word) -> Result<StandbyPiece, Status> {

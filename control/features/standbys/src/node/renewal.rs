@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use shoal_common::{boxed, tick};
 use shoal_containers::{Leases, uptime};
 use shoal_decisions::standby::{LEASE, StandbyNode};
-use shoal_identity::NodeCertificate;
+use shoal_identity::{Dialer, NodeCertificate};
 use shoal_rpc::LeaseRequest;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -15,15 +15,21 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Renews the leases of the duties in this directory while no daemon runs. Never returns.
 #[boxed]
-pub async fn renew_saved_leases(directory: PathBuf, leases: Leases, certificate: NodeCertificate) {
+pub async fn renew_saved_leases(
+    directory: PathBuf,
+    leases: Leases,
+    dialer: Dialer,
+    certificate: NodeCertificate,
+) {
     let (mut node, certificate) = (StandbyNode::default(), Arc::new(certificate));
     node.handle_saved(saved_duties(&directory).unwrap_or_default(), uptime());
-    run(&node.into(), &leases, || Some(Arc::clone(&certificate))).await;
+    run(&node.into(), &leases, &dialer, || Some(Arc::clone(&certificate))).await;
 }
 
 pub(super) async fn run(
     node: &Mutex<StandbyNode>,
     leases: &Leases,
+    dialer: &Dialer,
     certificate: impl Fn() -> Option<Arc<NodeCertificate>>,
 ) {
     let mut clients = BTreeMap::new();
@@ -34,9 +40,11 @@ pub(super) async fn run(
             timeout(TIMEOUT, async move {
                 let mut client = match known {
                     Some(client) => client,
-                    None => link::connect(certificate.as_deref(), &duty.pair.standby, duty.peer)
-                        .await
-                        .ok()?,
+                    None => {
+                        link::connect(dialer, certificate.as_deref(), &duty.pair.standby, duty.peer)
+                            .await
+                            .ok()?
+                    }
                 };
                 let until = uptime() + LEASE;
                 client.lease(LeaseRequest { pair }).await.ok()?;

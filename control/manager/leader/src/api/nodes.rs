@@ -26,6 +26,9 @@ impl Manager {
         version: u64,
         spec: docker::NodeSpec,
     ) -> Result<(), ControlError> {
+        if spec.role == Some(AskedRole::MANAGER) {
+            self.check_reachable_as_manager(id).await?;
+        }
         let demoted = self.store().read(|state| {
             let role = state.nodes.get(id).map(|n| n.role);
             role == Some(Role::Manager) && spec.role == Some(AskedRole::WORKER)

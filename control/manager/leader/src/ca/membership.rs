@@ -58,6 +58,8 @@ mod tests {
             advertise: "127.0.0.1:2377".parse().unwrap(),
             unlock_key: None,
             routes: Default::default(),
+            dialer: Default::default(),
+            relay: Default::default(),
             api_host: String::new(),
             features: Vec::new(),
         };

@@ -14,7 +14,7 @@ use mover::Mover;
 use parking_lot::Mutex;
 use shoal_common::spawn;
 use shoal_decisions::{course::MoveKey, moves};
-use shoal_identity::NodeCertificate;
+use shoal_identity::{Dialer, NodeCertificate};
 use shoal_model::{
     Change, ControlError, ErrorKind, MovePhase, MoveStatus, Node, Object, State, VolumeCall,
     VolumeMove,
@@ -38,6 +38,7 @@ fn all(state: &State) -> impl Iterator<Item = (&Node, &VolumeMove)> {
 pub(crate) struct Moves {
     store: Store,
     certificate: watch::Receiver<Arc<NodeCertificate>>,
+    dialer: Dialer,
     /// Locked after the state.
     progress: Mutex<BTreeMap<MoveKey, MoveStatus>>,
     called: Notify,
@@ -47,8 +48,15 @@ impl Moves {
     pub(crate) fn new(
         store: Store,
         certificate: watch::Receiver<Arc<NodeCertificate>>,
+        dialer: Dialer,
     ) -> Arc<Moves> {
-        Arc::new(Moves { store, certificate, progress: Mutex::default(), called: Notify::new() })
+        Arc::new(Moves {
+            store,
+            certificate,
+            dialer,
+            progress: Mutex::default(),
+            called: Notify::new(),
+        })
     }
 
     /// Runs until `stop`.
@@ -169,7 +177,8 @@ impl Moves {
     }
 
     async fn connect(&self, id: &str) -> Result<(VolumesClient<Channel>, SocketAddr), Status> {
-        let (channel, addr) = super::polls::connect(&self.store, &self.certificate, id).await?;
+        let (channel, addr) =
+            super::polls::connect(&self.store, &self.certificate, &self.dialer, id).await?;
         Ok((VolumesClient::new(channel), addr))
     }
 }

@@ -12,7 +12,7 @@ use schedule::{Call, Schedule};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_common::{Boxed, next_tick, spawn, tick};
 use shoal_identity::{
-    CONNECT_TIMEOUT, IdentityError, NodeCertificate, connect_for_streams, node_config,
+    CONNECT_TIMEOUT, Dialer, IdentityError, NodeCertificate, connect_for_streams, node_config,
 };
 use shoal_model::{Change, NodeState, State};
 use shoal_rpc::Json;
@@ -69,6 +69,7 @@ pub struct Polls<T: Subject> {
     store: Store,
     subject: T,
     certificate: watch::Receiver<Arc<NodeCertificate>>,
+    dialer: Dialer,
     /// Locked after the state.
     reports: Mutex<Reports<T>>,
     planned: Notify,
@@ -80,11 +81,13 @@ impl<T: Subject> Polls<T> {
         subject: T,
         store: Store,
         certificate: watch::Receiver<Arc<NodeCertificate>>,
+        dialer: Dialer,
     ) -> Arc<Self> {
         Arc::new(Polls {
             store,
             subject,
             certificate,
+            dialer,
             reports: Mutex::default(),
             planned: Notify::new(),
             reported: Notify::new(),
@@ -183,7 +186,7 @@ impl<T: Subject> Polls<T> {
     ) -> Result<T::Report, Status> {
         let channel = match kept.take() {
             Some(channel) => channel,
-            None => connect(&self.store, &self.certificate, node).await?.0,
+            None => connect(&self.store, &self.certificate, &self.dialer, node).await?.0,
         };
         self.store.barrier().await.map_err(|error| Status::unavailable(chain(&error)))?;
         let unreadable = |error: serde_json::Error| Status::internal(error.to_string());
@@ -202,6 +205,7 @@ impl<T: Subject> Polls<T> {
 pub(super) async fn connect(
     store: &Store,
     certificate: &watch::Receiver<Arc<NodeCertificate>>,
+    dialer: &Dialer,
     id: &str,
 ) -> Result<(Channel, SocketAddr), Status> {
     let node = store.read(|state| state.nodes.get(id).cloned());
@@ -218,6 +222,7 @@ pub(super) async fn connect(
         other => away(format!("does not respond: {}", chain(&other))),
     };
     let tls = node_config(&certificate.borrow(), id).map_err(unreachable)?;
-    let channel = connect_for_streams(CONNECT_TIMEOUT, Some(PING_TIMEOUT), addr, tls).await;
+    let channel =
+        connect_for_streams(CONNECT_TIMEOUT, Some(PING_TIMEOUT), dialer.node(id, addr), tls).await;
     Ok((channel.map_err(unreachable)?, addr))
 }

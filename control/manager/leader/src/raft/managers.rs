@@ -100,7 +100,9 @@ impl Shared {
 pub(crate) fn managers_info(state: &State, node: Option<&str>, leader: String) -> ManagersInfo {
     let managers = state.managers().filter_map(|n| {
         let addr = n.manager_addr.clone()?;
-        Some(ManagerAddress { node_id: n.id.clone(), addr })
+        let other_addr = n.description.as_ref().and_then(|description| description.other_addr);
+        let other_addr = other_addr.map(|addr| addr.to_string()).unwrap_or_default();
+        Some(ManagerAddress { node_id: n.id.clone(), addr, other_addr })
     });
     let node = node.and_then(|id| state.nodes.get(id));
     let role = node.map_or("", role_of);
@@ -283,6 +285,8 @@ mod tests {
             advertise: "127.0.0.1:2377".parse().unwrap(),
             unlock_key: None,
             routes: Default::default(),
+            dialer: Default::default(),
+            relay: Default::default(),
             api_host: String::new(),
             features: Vec::new(),
         };

@@ -365,7 +365,7 @@ async fn connect(
     let keepalive_timeout = Some(CLIENT_KEEPALIVE_TIMEOUT);
     let connected = match kind {
         ChannelKind::Logs => {
-            connect_for_streams(CONNECT_TIMEOUT, keepalive_timeout, addr, tls).await
+            connect_for_streams(CONNECT_TIMEOUT, keepalive_timeout, addr.into(), tls).await
         }
         ChannelKind::Raft | ChannelKind::Control => {
             connect_quietly(CONNECT_TIMEOUT, keepalive_timeout, addr, tls).await

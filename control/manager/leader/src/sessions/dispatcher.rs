@@ -15,7 +15,7 @@ use crate::{
     manager::Shared,
     raft::managers::role_of,
     sessions::{
-        Outgoing, QUEUE, SessionHandle, Sessions, attachments, bans,
+        Outgoing, QUEUE, SessionHandle, Sessions, attachments, bans, call_backs,
         generations::Generations,
         messages::{messages, next_packed},
         publisher::{AssignmentPublisher, CommonSettings},
@@ -33,12 +33,12 @@ use shoal_model::{NodeDescription, NodeState, NodeTls, TaskStatus, Timestamp};
 use shoal_row_packing::RowPacker;
 use shoal_rpc::{
     AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest, BanPart,
-    ChangeBansReply, ChangeBansRequest, ContainerReport, ContainerReportAck, FindNetworkReply,
-    FindNetworkRequest, FollowHttpRequest, HealthReport, HealthReportAck, HeartbeatAck, Hello,
-    HttpEntries, LeaveReply, LeaveRequest, LogAck, LogBatch, ManagerMessage, ManagersInfo,
-    PathReport, PathReportAck, SessionSettings, TaskStatuses, Tls, TrafficAck, TrafficReport,
-    TrustedRoots, WatchBansRequest, agent_message::Kind as FromAgent, announcement::News,
-    dispatcher_server::Dispatcher, manager_message::Kind,
+    CallBackRequest, CallBackTicket, ChangeBansReply, ChangeBansRequest, ContainerReport,
+    ContainerReportAck, FindNetworkReply, FindNetworkRequest, FollowHttpRequest, HealthReport,
+    HealthReportAck, HeartbeatAck, Hello, HttpEntries, LeaveReply, LeaveRequest, LogAck, LogBatch,
+    ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings, TaskStatuses, Tls,
+    TrafficAck, TrafficReport, TrustedRoots, WatchBansRequest, agent_message::Kind as FromAgent,
+    announcement::News, dispatcher_server::Dispatcher, manager_message::Kind,
 };
 use shoal_store::Store;
 use std::{
@@ -220,6 +220,14 @@ impl Dispatcher for DispatcherService {
         let received = term.traffic.receive(&self.0.store, &node, request.into_inner());
         term.stop.run_until_cancelled(received).await.ok_or_else(stopping)??;
         Ok(Response::new(TrafficAck {}))
+    }
+
+    async fn request_call_back(
+        &self,
+        request: Request<CallBackRequest>,
+    ) -> Result<Response<CallBackTicket>, Status> {
+        let caller = Peer::of(&request)?.node()?;
+        call_backs::request(&self.0, caller, &request.get_ref().node_id).map(Response::new)
     }
 
     async fn watch_bans(

@@ -42,6 +42,8 @@ pub(crate) fn at(dir: &Path, addr: SocketAddr) -> ManagerConfig {
         advertise: addr,
         unlock_key: None,
         routes: Default::default(),
+        dialer: Default::default(),
+        relay: Default::default(),
         api_host: String::new(),
         features: Vec::new(),
     }

@@ -41,6 +41,8 @@ pub(crate) fn config(dir: &Path, listen: SocketAddr) -> ManagerConfig {
         advertise,
         unlock_key: None,
         routes: Default::default(),
+        dialer: Default::default(),
+        relay: Default::default(),
         api_host: String::new(),
         features: Vec::new(),
     }

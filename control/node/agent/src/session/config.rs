@@ -1,5 +1,5 @@
 //! Configuration and shared state of a session, and connecting to a manager.
-use super::INITIAL_TIMING;
+use super::{INITIAL_TIMING, families::routable};
 use crate::managers::{self, Attempt, ManagerSelector};
 use anyhow::{Context, Result, bail};
 use parking_lot::{Mutex, MutexGuard};
@@ -154,13 +154,13 @@ impl SessionConfig {
     }
 
     pub(super) fn update_managers(&self, managers_info: &ManagersInfo) {
-        let has_changed = self.selector().update(managers_info);
+        let has_changed = self.selector().update(&routable(managers_info));
         self.save_managers_if(has_changed);
     }
 
     /// The same for the list in a refusal, which may be old.
     pub(super) fn add_managers(&self, managers_info: &ManagersInfo) {
-        let has_changed = self.selector().add(managers_info);
+        let has_changed = self.selector().add(&routable(managers_info));
         self.save_managers_if(has_changed);
     }
 
@@ -184,6 +184,13 @@ impl SessionConfig {
         }
     }
 
+    /// The address to connect to for a manager, which may be this node itself.
+    pub(super) fn dialed_addr(&self, manager: SocketAddr) -> SocketAddr {
+        let is_manager = self.certificate.borrow().identity().role == Role::Manager;
+        let own = self.own_manager.filter(|(advertised, _)| is_manager && *advertised == manager);
+        own.map_or(manager, |(_, local)| local)
+    }
+
     pub(super) async fn connect(
         &self,
         manager: SocketAddr,
@@ -191,9 +198,7 @@ impl SessionConfig {
     ) -> Result<Channel> {
         let certificate = self.certificate.borrow().clone();
         let tls = client_config(certificate.trust(), Some(&certificate))?;
-        let is_manager = certificate.identity().role == Role::Manager;
-        let own = self.own_manager.filter(|(advertised, _)| is_manager && *advertised == manager);
-        let manager = own.map_or(manager, |(_, local)| local);
+        let manager = self.dialed_addr(manager);
         let limit = CONNECT_TIMEOUT.max(max_retry_delay / 4);
         let began = Instant::now();
         let (channel, distance) = connect_measured(limit, manager, tls).await?;
@@ -234,6 +239,23 @@ pub(crate) async fn call_leader<T, F>(
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
+    Ok(find_and_call_leader(config, limit, call).await?.reply)
+}
+
+pub(super) struct LeaderAnswer<T> {
+    pub(super) leader: SocketAddr,
+    pub(super) reply: T,
+}
+
+/// Like [`call_leader`], and also returns which manager has answered.
+pub(super) async fn find_and_call_leader<T, F>(
+    config: &SessionConfig,
+    limit: Duration,
+    call: impl Fn(DispatcherClient<Channel>) -> F,
+) -> Result<LeaderAnswer<T>>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
     let mut selector = config.selector().clone();
     let far = selector.round_trip * CALL_ROUND_TRIPS;
     let answered = async {
@@ -244,7 +266,7 @@ where
                 anyhow::Ok(call(DispatcherClient::new(channel)).await?.into_inner())
             };
             let error = match answer.await {
-                Ok(answer) => return anyhow::Ok(answer),
+                Ok(reply) => return anyhow::Ok(LeaderAnswer { leader: manager, reply }),
                 Err(error) => error,
             };
             let refusal = error.downcast_ref::<Status>();
@@ -254,7 +276,7 @@ where
             }
             let attempt = match refusal.and_then(|s| ManagersInfo::decode(s.details()).ok()) {
                 Some(managers_info) if !managers_info.managers.is_empty() => {
-                    selector.add(&managers_info);
+                    selector.add(&routable(&managers_info));
                     Attempt::Redirected
                 }
                 _ => Attempt::Failed,
@@ -299,7 +321,11 @@ mod tests {
     }
 
     fn one_manager(id: &str) -> ManagersInfo {
-        let manager = ManagerAddress { node_id: id.to_owned(), addr: "192.0.2.1:2377".to_owned() };
+        let manager = ManagerAddress {
+            node_id: id.to_owned(),
+            addr: "192.0.2.1:2377".to_owned(),
+            other_addr: String::new(),
+        };
         ManagersInfo { managers: vec![manager], ..ManagersInfo::default() }
     }
 

@@ -85,7 +85,7 @@ impl Node {
 
     fn exchange(images: &Arc<ImageStore>) -> (Arc<Exchange>, Arc<PeerServer>) {
         let (addr, served_at) = watch::channel(None);
-        let exchange = Exchange::new(images.clone(), served_at);
+        let exchange = Exchange::new(images.clone(), served_at, Default::default());
         let server = PeerServer::new(Routes::new(exchange.service()), addr);
         (exchange, server)
     }
@@ -212,6 +212,8 @@ impl Cluster {
             advertise: "127.0.0.1:2377".parse().unwrap(),
             unlock_key: None,
             routes: server.routes(),
+            dialer: Default::default(),
+            relay: Default::default(),
             api_host: String::new(),
             features: Vec::new(),
         };

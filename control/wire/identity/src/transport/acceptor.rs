@@ -1,7 +1,10 @@
 //! Accepts connections, limits the handshakes in progress, and passes the connections to their
 //! server.
 
-use super::{CONNECT_TIMEOUT, chain};
+use super::{
+    CONNECT_TIMEOUT, ControlListener, RelayHandler, Switchboard, chain,
+    preamble::{self, Protocol},
+};
 use crate::{AdaptiveSemaphore, Members, Peer, tls::RAFT_ALPN};
 use rustls::{ServerConfig, pki_types::UnixTime, server::Acceptor};
 use shoal_model::Role;
@@ -15,7 +18,7 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
     task::JoinSet,
@@ -65,7 +68,7 @@ pub(super) struct RaftAcceptor {
 impl ConnectionAcceptor {
     /// Accepts connections and passes on those whose handshake succeeded. Ends when their server
     /// has ended.
-    pub(super) async fn accept(self, listener: TcpListener) {
+    pub(super) async fn accept(self, listener: ControlListener) {
         let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let mut handshakes = JoinSet::new();
         while !self.ready.is_closed() {
@@ -87,6 +90,8 @@ impl ConnectionAcceptor {
                 ready: self.ready.clone(),
                 handshake_permits: Arc::clone(&self.handshake_permits),
                 raft: self.raft.clone(),
+                relay: listener.relay.clone(),
+                switchboard: listener.switchboard.clone(),
                 max_wait: self.members.connect_timeout() / WAIT_DIVISOR,
             };
             handshakes.spawn(async move {
@@ -110,6 +115,8 @@ struct PendingConnection {
     ready: Ready,
     handshake_permits: Arc<AdaptiveSemaphore>,
     raft: Option<RaftAcceptor>,
+    relay: RelayHandler,
+    switchboard: Switchboard,
     /// How long it may wait for a permit.
     max_wait: Duration,
 }
@@ -117,6 +124,14 @@ struct PendingConnection {
 impl PendingConnection {
     async fn handshake(self, tcp: TcpStream) -> io::Result<()> {
         tcp.set_nodelay(true)?;
+        match preamble::peek(&tcp).await? {
+            Protocol::Grpc => {}
+            Protocol::CallBack => return self.switchboard.admit(tcp).await,
+            Protocol::Relay => {
+                tracing::debug!(addr = %self.addr, "passing a connection to the overlay's relay");
+                return self.relay.adopt(tcp);
+            }
+        }
         // A client that sends nothing needs no permit: only the next step takes CPU time.
         let hello = LazyConfigAcceptor::new(Acceptor::default(), tcp).await?;
         let wants_raft =

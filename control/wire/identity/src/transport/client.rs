@@ -1,6 +1,8 @@
-//! Connections to managers.
+//! Connections to managers and other nodes.
 
-use super::{CONNECT_TIMEOUT, CONNECTION_WINDOW, STREAM_WINDOW, chain, round_trip::round_trip};
+use super::{
+    CONNECT_TIMEOUT, CONNECTION_WINDOW, Destination, STREAM_WINDOW, chain, round_trip::round_trip,
+};
 use crate::{IdentityError, RootCertificate, RootDigest, tls::unverified_client_config};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, pki_types::ServerName};
@@ -9,7 +11,10 @@ use shoal_rpc::{RootReply, RootRequest, certificates_client::CertificatesClient}
 use std::{
     io,
     net::SocketAddr,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 use tokio::{
@@ -76,7 +81,7 @@ pub async fn connect_within(
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
     let endpoint = Endpoint::from_static(PLACEHOLDER_URL).keep_alive_while_idle(true);
-    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr, tls).await?.0)
+    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr.into(), tls).await?.0)
 }
 
 /// Like [`connect_within`], but pings only during calls. For a connection that is kept open and
@@ -89,7 +94,7 @@ pub async fn connect_quietly(
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
     let endpoint = Endpoint::from_static(PLACEHOLDER_URL).keep_alive_while_idle(false);
-    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr, tls).await?.0)
+    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr.into(), tls).await?.0)
 }
 
 /// Like [`connect_within`] without pings. Also returns the network's round trip to the manager.
@@ -99,7 +104,7 @@ pub async fn connect_measured(
     addr: SocketAddr,
     tls: Arc<ClientConfig>,
 ) -> Result<(Channel, Duration), IdentityError> {
-    dial(Endpoint::from_static(PLACEHOLDER_URL), limit, None, NO_BUFFER, addr, tls).await
+    dial(Endpoint::from_static(PLACEHOLDER_URL), limit, None, NO_BUFFER, addr.into(), tls).await
 }
 
 /// Like [`connect_within`], for answers that may be read slowly or not at all: up to
@@ -108,20 +113,30 @@ pub async fn connect_measured(
 pub async fn connect_for_streams(
     limit: Duration,
     keepalive_timeout: Option<Duration>,
-    addr: SocketAddr,
+    to: Destination,
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
     let endpoint = Endpoint::from_static(PLACEHOLDER_URL)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
-    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr, tls).await?.0)
+    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, to, tls).await?.0)
+}
+
+/// Connects to a node for a few short calls, without pings.
+#[boxed]
+pub async fn connect_to_node(
+    to: Destination,
+    tls: Arc<ClientConfig>,
+) -> Result<Channel, IdentityError> {
+    let endpoint = Endpoint::from_static(PLACEHOLDER_URL);
+    Ok(dial(endpoint, CONNECT_TIMEOUT, None, NO_BUFFER, to, tls).await?.0)
 }
 
 /// Connects to a node for large transfers.
 #[boxed]
 pub async fn connect_for_bulk(
-    addr: SocketAddr,
+    to: Destination,
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
     let [stream, connection] = BULK_WINDOWS;
@@ -129,7 +144,7 @@ pub async fn connect_for_bulk(
         .initial_stream_window_size(stream)
         .initial_connection_window_size(connection)
         .max_frame_size(BULK_FRAME);
-    Ok(dial(endpoint, CONNECT_TIMEOUT, None, BULK_READ, addr, tls).await?.0)
+    Ok(dial(endpoint, CONNECT_TIMEOUT, None, BULK_READ, to, tls).await?.0)
 }
 
 /// `read_buffer`: bytes that are read from the socket at once. Also returns the round trip.
@@ -138,11 +153,12 @@ async fn dial(
     limit: Duration,
     keepalive_timeout: Option<Duration>,
     read_buffer: usize,
-    addr: SocketAddr,
+    to: Destination,
     tls: Arc<ClientConfig>,
 ) -> Result<(Channel, Duration), IdentityError> {
+    let addr = to.addr;
     let connector = TlsConnector::from(tls);
-    let (first, spare) = open(&connector, addr, limit, read_buffer).await.map_err(|error| {
+    let (first, spare) = open(&connector, &to, limit, read_buffer).await.map_err(|error| {
         let reason = chain(&error);
         match is_closed(&error) {
             true => IdentityError::Busy { addr, reason },
@@ -158,11 +174,13 @@ async fn dial(
     let mut first = Some(first);
     endpoint
         .connect_with_connector(service_fn(move |_: Uri| {
-            let (connector, first) = (connector.clone(), first.take());
+            let connector = connector.clone();
+            let first = first.take();
+            let to = to.clone();
             async move {
                 let stream = match first {
                     Some(stream) => stream,
-                    None => open(&connector, addr, limit, read_buffer).await?.0,
+                    None => open(&connector, &to, limit, read_buffer).await?.0,
                 };
                 io::Result::Ok(TokioIo::new(stream))
             }
@@ -175,12 +193,38 @@ async fn dial(
 /// Opens a TLS connection. Also returns the time by which timeouts are longer for this peer.
 async fn open(
     connector: &TlsConnector,
-    addr: SocketAddr,
+    to: &Destination,
     limit: Duration,
     read_buffer: usize,
 ) -> io::Result<(TlsStream<BufReader<TcpStream>>, Duration)> {
-    let (began, reach) = (Instant::now(), limit.min(REACH_TIMEOUT));
-    let tcp = timeout(reach, TcpStream::connect(addr)).await.map_err(|_| no_answer(reach))??;
+    let is_accepted = AtomicBool::new(false);
+    let direct = async {
+        let began = Instant::now();
+        let reach = limit.min(REACH_TIMEOUT);
+        let tcp =
+            timeout(reach, TcpStream::connect(to.addr)).await.map_err(|_| no_answer(reach))??;
+        is_accepted.store(true, Ordering::Relaxed);
+        secure(connector, tcp, to.addr, began, limit, read_buffer).await
+    };
+    let Some(node) = &to.node else { return direct.await };
+    let Some(broker) = node.broker() else { return direct.await };
+    let call_back = async {
+        let began = Instant::now();
+        let tcp = broker.request(&node.id).await?.connect().await?;
+        secure(connector, tcp, to.addr, began, limit, read_buffer).await
+    };
+    node.race(boxed(direct), &is_accepted, boxed(call_back)).await
+}
+
+/// The TLS handshake of [`open`], for an attempt that started at `began`.
+async fn secure(
+    connector: &TlsConnector,
+    tcp: TcpStream,
+    addr: SocketAddr,
+    began: Instant,
+    limit: Duration,
+    read_buffer: usize,
+) -> io::Result<(TlsStream<BufReader<TcpStream>>, Duration)> {
     let spare = began.elapsed().min(MAX_ROUND_TRIP) * SPARE_ROUND_TRIPS;
     tcp.set_nodelay(true)?;
     let handshake = async {

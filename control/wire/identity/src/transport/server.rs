@@ -5,7 +5,7 @@
 //! the handshakes.
 
 use super::{
-    CONNECTION_WINDOW, MAX_STREAMS, STREAM_WINDOW,
+    CONNECTION_WINDOW, ControlListener, MAX_STREAMS, STREAM_WINDOW,
     acceptor::{ConnectionAcceptor, HANDSHAKES, RAFT_HANDSHAKES, RaftAcceptor, Ready},
     authorized::AuthorizedLayer,
 };
@@ -14,7 +14,6 @@ use rustls::ServerConfig;
 use shoal_common::{Boxed, boxed};
 use std::{future::Future, panic::resume_unwind, pin::pin, sync::Arc, time::Duration};
 use tokio::{
-    net::TcpListener,
     runtime::Handle,
     sync::{Semaphore, mpsc, oneshot, watch},
     task::{JoinError, JoinSet},
@@ -43,19 +42,19 @@ pub struct RaftListener {
 /// [`authorize`] and `members`, and has its [`Peer`] in the request's extensions. New connections
 /// use the latest `tls` settings, which change when the node renews its certificate.
 pub async fn serve(
-    listener: TcpListener,
+    listener: impl Into<ControlListener>,
     tls: watch::Receiver<Arc<ServerConfig>>,
     routes: Routes,
     raft: Option<RaftListener>,
     members: Arc<dyn Members>,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), IdentityError> {
-    serve_until(listener, tls, routes, raft, members, boxed(shutdown)).await
+    serve_until(listener.into(), tls, routes, raft, members, boxed(shutdown)).await
 }
 
 #[boxed]
 async fn serve_until(
-    listener: TcpListener,
+    listener: ControlListener,
     tls: watch::Receiver<Arc<ServerConfig>>,
     routes: Routes,
     raft: Option<RaftListener>,

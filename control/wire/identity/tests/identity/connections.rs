@@ -131,6 +131,13 @@ impl Dispatcher for Manager {
         Err(Status::unimplemented("no test calls it"))
     }
 
+    async fn request_call_back(
+        &self,
+        _: Request<shoal_rpc::CallBackRequest>,
+    ) -> Result<Response<shoal_rpc::CallBackTicket>, Status> {
+        Err(Status::unimplemented("not needed"))
+    }
+
     async fn report_traffic(
         &self,
         _: Request<Streaming<shoal_rpc::TrafficReport>>,
