@@ -1,5 +1,9 @@
 //! Nodes, clients and the network between them.
 
+mod sites;
+
+pub use sites::{Access, Sites};
+
 use crate::{
     Capture, Delay, Guardian, Host, Leftovers, Node, Segment, address,
     cleanup::{PREFIX, remove_cgroups},
@@ -9,6 +13,7 @@ use crate::{
 };
 use anyhow::{Context as _, bail, ensure};
 use std::{
+    collections::BTreeMap,
     env, fs,
     net::Ipv4Addr,
     path::{Path, PathBuf},
@@ -40,6 +45,8 @@ pub struct Cluster {
     wire: Wire,
     nodes: Vec<Node>,
     clients: Vec<Host>,
+    /// The routers in front of nodes, by node index and from the outside in.
+    routers: BTreeMap<usize, Vec<Host>>,
     files: AtomicU32,
     guardian: Arc<Guardian>,
     keep: bool,
@@ -85,6 +92,7 @@ impl Builder {
             wire,
             nodes: Vec::new(),
             clients: Vec::new(),
+            routers: BTreeMap::new(),
             files: AtomicU32::new(0),
             guardian,
             keep: false,
@@ -162,6 +170,12 @@ impl Cluster {
                 ensure!(left.0.is_empty(), "{} has {:?} left", node.name(), left.0);
                 Ok(())
             })?;
+            if let Some(router) = self.routers.get(index).and_then(|routers| routers.last()) {
+                router.script(&format!("ip link delete {}", node.name()))?;
+                node.boot(&self.guardian)?;
+                sites::plug(node, router, sites::HOME, sites::FIRST_HOST)?;
+                continue;
+            }
             self.wire.leave(node)?;
             node.boot(&self.guardian)?;
             self.wire.join(node, Segment::Nodes, *index)?;
@@ -328,9 +342,9 @@ impl Cluster {
 }
 
 /// Calls a function for several nodes at once.
-fn each<'a>(
-    nodes: impl IntoIterator<Item = &'a Node>,
-    act: impl Fn(&Node) -> anyhow::Result<()> + Sync,
+fn each<T: Send>(
+    nodes: impl IntoIterator<Item = T>,
+    act: impl Fn(T) -> anyhow::Result<()> + Sync,
 ) -> anyhow::Result<()> {
     let act = &act;
     thread::scope(|scope| {

@@ -45,7 +45,7 @@ pub use capture::{Capture, Recording};
 pub use churn::{Churn, EchoServer, Ending, echo, repeated_syns};
 pub use cleanup::{Leftovers, Manifest, kill_all, processes_of};
 pub use clock::Clock;
-pub use cluster::{Builder, Cluster};
+pub use cluster::{Access, Builder, Cluster, Sites};
 pub use datagrams::{Datagrams, Delivery};
 pub use delay::Delay;
 pub use firewall::Firewalls;
