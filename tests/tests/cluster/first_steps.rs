@@ -10,15 +10,15 @@ const PAGE: &str = include_str!("../../../docs/start/quickstart.md");
 const QUERIES: [&str; 3] = ["curl", "shoal status", "shoal http certificates"];
 
 /// A command of the page.
-struct Step {
-    node: usize,
-    command: String,
+pub(crate) struct Step {
+    pub(crate) node: usize,
+    pub(crate) command: String,
     /// Lines of its output, in which `…` stands for any text.
-    output: Vec<&'static str>,
+    pub(crate) output: Vec<&'static str>,
 }
 
-fn steps() -> Vec<Step> {
-    let blocks = PAGE.split("```").filter_map(|block| block.strip_prefix("console\n"));
+pub(crate) fn steps(page: &'static str) -> Vec<Step> {
+    let blocks = page.split("```").filter_map(|block| block.strip_prefix("console\n"));
     let mut steps = Vec::<Step>::new();
     for line in blocks.flat_map(str::lines) {
         if let Some((number, command)) = line.strip_prefix("node").and_then(|l| l.split_once("# "))
@@ -38,7 +38,7 @@ fn steps() -> Vec<Step> {
 }
 
 /// Runs a command, which must print these lines in their order.
-fn run(node: &Node, command: &str, output: &[&str]) -> anyhow::Result<String> {
+pub(crate) fn run(node: &Node, command: &str, output: &[&str]) -> anyhow::Result<String> {
     let printed = node.shell(&format!("exec 2>&1; {command}"))?.ok()?;
     let mut rest = printed.as_str();
     for part in output.iter().flat_map(|line| line.split('…')) {
@@ -53,7 +53,7 @@ fn the_first_steps_print_what_the_manual_shows() {
     let cluster = Cluster::builder().nodes(3).clients(1).start().unwrap();
     let (mut join, mut printed) = (String::new(), String::new());
     // The check of the packages covers the installation.
-    for step in steps().iter().filter(|step| !step.command.starts_with("apt ")) {
+    for step in steps(PAGE).iter().filter(|step| !step.command.starts_with("apt ")) {
         // This machine's disk may really be full, and then no cluster on it is healthy.
         let is_full = nearly_full_disk(cluster.directory(), Timestamp::default()).is_some();
         if is_full && step.command == "shoal status" {

@@ -82,6 +82,7 @@ mod scaling;
 mod secrets;
 mod silence;
 mod single;
+mod sites;
 mod stacks;
 mod stale;
 mod status;

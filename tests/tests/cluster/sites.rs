@@ -1,0 +1,141 @@
+//! Workers that accept no connections, and hosts with only IPv6. Each test has its own cluster.
+
+use crate::{
+    first_steps::{run, steps},
+    fixture::{sh, sh_fails, sh_until},
+};
+use anyhow::ensure;
+use shoal_tests::{
+    Access::{self, DoubleNat, Ipv6Only, Nat, Public},
+    RunningTask, Segment, Sites, WEB_IMAGE, address, http_get, in_network_of, patiently, wait_for,
+    web_image,
+};
+use std::fs;
+
+const MANUAL: &str = include_str!("../../../docs/network/home-and-cloud.md");
+const COPIES: &str = "shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.State}}'";
+/// Travels in requests and volumes, and must not be readable on the way.
+const PAYLOAD: &str = "only-for-the-two-ends";
+
+fn swarm(access: &[Access]) -> Sites {
+    let sites = Sites::start(access).unwrap();
+    sites.form(access.len()).unwrap();
+    sites
+}
+
+/// Runs a task on each node, and returns them by node. Only the first node has the image.
+fn everywhere(sites: &Sites) -> Vec<RunningTask> {
+    fs::write(sites.node(0).data_root().join("web.tar"), web_image().unwrap()).unwrap();
+    sh(
+        sites.node(0),
+        &format!(
+            "shoal load -i web.tar; shoal network create -d overlay app
+         shoal service create -d --name web --mode global --network app {WEB_IMAGE}"
+        ),
+    );
+    let mut tasks = sites.wait_for_tasks("web", sites.nodes().len(), patiently()).unwrap();
+    tasks.sort_by_key(|task| task.node);
+    tasks
+}
+
+fn request(sites: &Sites, from: &RunningTask, to: &RunningTask) {
+    let address = to.address_on(&sites.network_id("app").unwrap()).unwrap();
+    let url = format!("http://{address}/?{PAYLOAD}");
+    let what = format!("a request from node{} to node{}", from.node + 1, to.node + 1);
+    let response = wait_for(&what, patiently(), || in_network_of(from.pid, || http_get(&url))?);
+    assert_eq!(response.unwrap().status, 200, "{what}");
+}
+
+/// Runs a command in a task through a manager.
+fn exec(sites: &Sites, manager: usize, task: &RunningTask) {
+    let command = format!("shoal service exec {} hostname", task.id);
+    sh_until(sites.node(manager), &command, &task.container[..12]);
+}
+
+/// Moves a new volume between each pair of nodes, all at the same time.
+fn move_volumes(sites: &Sites, pairs: &[[usize; 2]]) {
+    let manager = sites.node(0);
+    let all = || pairs.iter().map(|pair| pair.map(|index| sites.node(index)));
+    for [from, to] in all() {
+        let name = format!("{}-{}", from.name(), to.name());
+        sh(from, &format!("shoal volume create {name}; echo {PAYLOAD} >volumes/{name}/_data/file"));
+    }
+    for [from, to] in all() {
+        let name = format!("{}-{}", from.name(), to.name());
+        sh_until(manager, COPIES, &format!("{name} {}", from.name()));
+        sh(manager, &format!("shoal volume move -d {name} {}", to.name()));
+    }
+    for [from, to] in all() {
+        let name = format!("{}-{}", from.name(), to.name());
+        sh_until(manager, COPIES, &format!("{name} {} current", to.name()));
+        assert_eq!(sh(to, &format!("cat volumes/{name}/_data/file")), PAYLOAD);
+    }
+}
+
+#[test]
+fn workers_in_two_homes_with_the_same_address_call_back() {
+    let sites = swarm(&[Public, Nat, Nat]);
+    let manager = sites.node(0);
+    let tasks = everywhere(&sites);
+    tasks.iter().for_each(|task| exec(&sites, 0, task));
+    move_volumes(&sites, &[[1, 2], [2, 0]]);
+    sh_fails(manager, "shoal node promote node2", "because it accepts no connections");
+
+    sites.reconnect_router(1, 99).unwrap();
+    sh_until(manager, "shoal node inspect -f '{{.Status.Addr}}' node2", "192.0.2.99");
+    exec(&sites, 0, &tasks[1]);
+}
+
+#[test]
+fn hosts_with_only_ipv6_form_a_cluster() {
+    let sites = swarm(&[Ipv6Only, Ipv6Only]);
+    let tasks = everywhere(&sites);
+    request(&sites, &tasks[0], &tasks[1]);
+    sh(sites.node(0), "shoal node promote node2");
+    exec(&sites, 1, &tasks[0]);
+}
+
+#[test]
+fn workers_with_one_address_family_follow_a_new_leader_and_call_any_manager_back() {
+    let sites = swarm(&[Public, Public, Ipv6Only, Nat]);
+    let tasks = everywhere(&sites);
+    sh_fails(sites.node(0), "shoal node promote node3", "another address family");
+    sh(sites.node(0), "shoal node promote node2");
+    exec(&sites, 1, &tasks[3]);
+    sh_until(sites.node(1), "shoal node demote node1", "demoted");
+    sh_until(sites.node(0), "shoal info -f '{{.Swarm.ControlAvailable}}'", "false");
+    sites.node(2).restart_daemon().unwrap();
+    sh(sites.node(1), "shoal service rm web");
+    for worker in [2, 3] {
+        sh_until(sites.node(worker), "shoal ps -q | wc -l", "0");
+    }
+}
+
+#[test]
+fn the_manuals_home_server_sees_the_visitors_of_its_vps() {
+    let sites = Sites::start(&[Public, DoubleNat]).unwrap();
+    let mut join = String::new();
+    for step in steps(MANUAL) {
+        let command = if step.command.starts_with("shoal join") { &join } else { &step.command };
+        let printed = run(sites.node(step.node), command, &step.output).unwrap();
+        assert!(!printed.contains("192.168.1.10"), "a warning about the address: {printed}");
+        if let Some(line) = printed.lines().find(|line| line.ends_with("# as a worker")) {
+            line.clone_into(&mut join);
+        }
+    }
+    assert_eq!(sites.running_tasks("site_web").unwrap()[0].node, 1);
+    let root = sites.node(0).data_root().join("root.pem");
+    let visitor = address(Segment::Clients, 0).0.to_string();
+    let visits = Vec::from_iter(MANUAL.lines().filter_map(|line| line.strip_prefix("curl ")));
+    assert_eq!(visits.len(), 2);
+    for visit in visits {
+        let visit = visit.replace("root.pem", root.to_str().unwrap());
+        let curl = format!("curl --silent --show-error --noproxy '*' --max-time 10 {visit}");
+        wait_for(&curl, patiently(), || {
+            let page = sites.client(0).run(&["sh", "-c", &curl])?.ok()?;
+            ensure!(page == format!("Hello, {visitor}"), "{page}");
+            Ok(())
+        })
+        .unwrap();
+    }
+}
