@@ -22,6 +22,8 @@ pub(crate) struct TableChange {
     /// All policies, if one has changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) policies: Option<Vec<ServicePolicy>>,
+    #[serde(default)]
+    pub(crate) no_relay: bool,
 }
 
 /// New and changed entries, and the keys of removed ones.
@@ -95,11 +97,22 @@ impl TableChange {
 impl NetTable {
     /// The difference from this table to the next one.
     pub(crate) fn change_to(&self, next: &NetTable) -> TableChange {
-        let NetTable { generation, addresses, mtu, peers, names, zone, endpoints, policies } = next;
+        let NetTable {
+            generation,
+            addresses,
+            mtu,
+            peers,
+            names,
+            zone,
+            endpoints,
+            policies,
+            no_relay,
+        } = next;
         TableChange {
             generation: *generation,
             addresses: addresses.clone(),
             mtu: *mtu,
+            no_relay: *no_relay,
             peers: ListChange::between(&self.peers, peers, of_peer),
             names: self.names.change_to(names),
             zone: self.zone.change_to(zone),
@@ -110,9 +123,19 @@ impl NetTable {
 
     /// Makes this table the next one.
     pub(crate) fn change(&mut self, change: TableChange) {
-        let TableChange { generation, addresses, mtu, peers, names, zone, endpoints, policies } =
-            change;
+        let TableChange {
+            generation,
+            addresses,
+            mtu,
+            peers,
+            names,
+            zone,
+            endpoints,
+            policies,
+            no_relay,
+        } = change;
         (self.generation, self.addresses, self.mtu) = (generation, addresses, mtu);
+        self.no_relay = no_relay;
         peers.apply(&mut self.peers, of_peer);
         self.names.apply(names);
         self.zone.apply(zone);

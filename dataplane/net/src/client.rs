@@ -2,10 +2,11 @@
 use crate::change::TableChange;
 use crate::protocol::{MAX_FRAME, NetStatus, NetTable, PeerReport, Reply, Request};
 use shoal_common::boxed;
-use shoal_processes::{Channel, Process};
+use shoal_processes::{Channel, Process, descriptors};
 use std::{
     collections::BTreeSet,
     io,
+    os::fd::{AsFd as _, OwnedFd},
     path::Path,
     time::{Duration, Instant},
 };
@@ -167,6 +168,16 @@ impl NetClient {
                 return Ok(status);
             }
         }
+    }
+
+    /// Passes a connection on which a node wants to send overlay packets over TLS. The process keeps
+    /// it open while the daemon restarts.
+    #[boxed]
+    pub async fn adopt_relay_stream(mut self, stream: OwnedFd) -> Result<(), NetClientError> {
+        let Reply::Done = self.ask(Request::AdoptStream).await? else {
+            return Err(NetClientError::Protocol);
+        };
+        Ok(descriptors::send(self.channel.stream(), &[stream.as_fd()]).await?)
     }
 
     /// Stops the process, because the node leaves the cluster. Returns when the process has ended

@@ -23,13 +23,14 @@ mod handover;
 mod process;
 mod protocol;
 mod resolvers;
+mod streams;
 mod wireguard;
 
 pub use cipher::CipherChoice;
 pub use client::{NetClient, NetClientError};
 pub use engine::EngineChoice;
 pub use process::{NetArguments, NetError, run};
-pub use protocol::{NetEndpoint, NetPeer, NetStatus, NetTable, PeerReport};
+pub use protocol::{NetEndpoint, NetPeer, NetStatus, NetTable, PeerPaths, PeerReport};
 pub use resolvers::host_resolvers;
 pub use shoal_dns::DomainResolver;
 pub use shoal_overlay::{DropReason, Offload};

@@ -257,6 +257,9 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
     // Loading each eBPF object has parsed the kernel's BTF.
     shoal_lb::trim_heap();
     shoal_confine::NET.filter_process().map_err(NetError::Confine)?;
+    if let Some(streams) = process.engine.streams() {
+        spawn(crate::streams::dial_on_request(streams));
+    }
     loop {
         tokio::select! {
             () = process.stop.notified() => break,

@@ -34,6 +34,9 @@ pub struct NetTable {
     /// What their services may reach outside the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub policies: Vec<ServicePolicy>,
+    /// Whether this node forwards no datagrams between other nodes.
+    #[serde(default)]
+    pub no_relay: bool,
 }
 
 /// Another node.
@@ -53,6 +56,21 @@ pub struct NetPeer {
     /// Whether it accepts sessions with AES-256-GCM.
     #[serde(default)]
     pub accepts_aes: bool,
+    /// How else it can be reached.
+    #[serde(default)]
+    pub paths: PeerPaths,
+}
+
+/// The alternatives to a peer's endpoint.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PeerPaths {
+    /// Its endpoints in the other address family.
+    pub other_endpoints: Vec<SocketAddr>,
+    /// Where it accepts datagrams over TLS. Only managers do.
+    pub control_addresses: Vec<SocketAddr>,
+    /// Whether it forwards no datagrams between other nodes.
+    pub no_relay: bool,
 }
 
 /// A container's network namespace.
@@ -137,6 +155,12 @@ pub struct PeerReport {
     pub hostname: String,
     /// The endpoint that packets are sent to.
     pub endpoint: Option<SocketAddr>,
+    /// The name of the path's [kind](shoal_overlay::PathKind). Empty before the first handshake.
+    pub path: String,
+    /// Host name of the node that relays the packets, if any.
+    pub relay: String,
+    /// The name of the [obstacle](shoal_overlay::Obstacle) to a better path, if any.
+    pub obstacle: String,
     /// Seconds since the last completed handshake.
     pub last_handshake: Option<f64>,
     /// Completed handshakes.
@@ -191,6 +215,8 @@ pub(crate) enum Request {
     /// Asks this process to hand over to the caller. `handover` uses the connection after the
     /// reply.
     HandOver,
+    /// Passes a connection from the control port. Its descriptor follows the reply.
+    AdoptStream,
     /// See [`shoal_processes::log::remote`].
     LogFilter(Option<String>),
     Stop,

@@ -159,6 +159,7 @@ mod tests {
             allowed_ips: vec!["10.0.0.3/32".parse().unwrap()],
             overlay: None,
             accepts_aes: false,
+            paths: crate::PeerPaths::default(),
         };
         let table = NetTable { peers: vec![peer], ..NetTable::default() };
         let now = UNIX_EPOCH + Duration::from_secs(100);

@@ -11,11 +11,13 @@ pub(crate) struct OuterHeader {
     pub(crate) own: Option<IpAddr>,
     /// The [ECN bits](crate::packet::ecn).
     pub(crate) ecn: u8,
+    /// Whether every worker must send from the common port, the only one that a router has opened.
+    pub(crate) needs_common_port: bool,
 }
 
 impl From<SocketAddr> for OuterHeader {
     fn from(peer: SocketAddr) -> OuterHeader {
-        OuterHeader { peer, own: None, ecn: 0 }
+        OuterHeader { peer, own: None, ecn: 0, needs_common_port: false }
     }
 }
 

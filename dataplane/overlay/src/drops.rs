@@ -54,6 +54,11 @@ reasons! {
     /// From the network: too many handshakes at once, whose senders got a cookie reply. Or the
     /// queue of the thread or process that the message was forwarded to was full.
     UnderLoad = "under_load",
+    /// From the network: a datagram to or from a relay whose sender is not a proven member. Or this
+    /// node does not relay, or has no link to the destination.
+    RelayDenied = "relay_denied",
+    /// From the network: it exceeds the rate at which this node relays.
+    RelayLimit = "relay_limit",
     /// To the kernel: it refused the packet, for instance because the link is down.
     DeviceRefused = "device_refused",
 }

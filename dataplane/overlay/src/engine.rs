@@ -3,6 +3,7 @@
 use crate::{
     DropReason, EngineStatus, OverlayError, Peer, PrivateKey,
     address::source_to,
+    detours::{Detours, stream::Streams},
     drops::Drops,
     handover::{InheritedState, relay::RelayState},
     handshakes::{HandshakeThread, HandshakeThreadMessage, demux::HandshakeDemux},
@@ -21,6 +22,7 @@ use crate::{
     worker::{
         Threads, Worker, WorkerContext,
         channel::{MessageSender, channel},
+        paths::{PathMessage, Paths},
         steering::steer,
         tun::{TunQueue, is_valid_name},
         udp::Socket,
@@ -56,6 +58,12 @@ pub trait Engine: Send + Sync {
     }
     /// The device has another MTU, in bytes: 1280 to 65000. Starts a measurement of all paths.
     fn set_mtu(&self, mtu: u32) -> Result<(), OverlayError>;
+    /// Sets whether this node forwards datagrams between its peers. The kernel's WireGuard never does.
+    fn set_relaying(&self, _relays: bool) {}
+    /// The connections to peers that UDP does not reach. The kernel's WireGuard has none.
+    fn streams(&self) -> Option<Arc<Streams>> {
+        None
+    }
     /// Whether the engine still carries packets. An engine that has stopped does not start again:
     /// start another one.
     fn is_running(&self) -> bool;
@@ -129,6 +137,7 @@ pub struct UserspaceEngine {
     /// The lane's thread, or why there is none.
     lane: Result<MessageSender<LaneMessage>, LaneState>,
     lane_drops: Arc<Drops>,
+    streams: Arc<Streams>,
     /// One for each other thread; the last is the handshake thread's.
     pub(crate) drops: Vec<Arc<Drops>>,
     /// Copies of the threads' descriptors, for an engine that replaces this one: queues, sockets,
@@ -234,6 +243,7 @@ impl UserspaceEngine {
             handshakes,
             lane: Err(LaneState::Off),
             lane_drops: Arc::default(),
+            streams: Arc::new(Streams::new(threads.workers[0].clone())),
             drops: Vec::from_iter((0..=keys.len()).map(|_| Arc::default())),
             descriptors,
             has_successor: AtomicBool::new(false),
@@ -245,7 +255,15 @@ impl UserspaceEngine {
         }
         let mut sockets = sockets.into_iter();
         let relay_state = RelayState { is_reading: relay.is_none(), hands_over: false, relay };
+        let detours = Detours::default();
+        let mut paths = Some(Paths::new(
+            Arc::clone(&keys[0]),
+            engine.listen_port(),
+            detours.clone(),
+            Arc::clone(&engine.streams),
+        ));
         let handshake_thread = HandshakeThread {
+            detours: detours.clone(),
             socket: sockets.next().expect("one more than there are workers"),
             demux: HandshakeDemux::new(&keys, accepts_aes, Instant::now()),
             peers,
@@ -274,6 +292,8 @@ impl UserspaceEngine {
                 responsiveness_changed: responsiveness_changed.clone(),
                 merges: !disabled.contains(&Offload::TunGro),
                 polls: config.polls,
+                detours: detours.clone(),
+                paths: paths.take(),
                 relay_state: relay_state.clone(),
             });
             let worker = worker.map_err(|e| OverlayError::Thread(engine.device().into(), e))?;
@@ -412,6 +432,15 @@ impl Engine for UserspaceEngine {
         self.tell_lane(LaneMessage::SetMtu(mtu));
         let sent = self.peers().broadcast(|| WorkerMessage::SetMtu(mtu));
         sent.map_err(|WorkerEnded| OverlayError::Stopped(self.device().into()))
+    }
+
+    fn set_relaying(&self, relays: bool) {
+        // It fails only if the worker has ended, which `is_running` reports.
+        let _ = self.peers().tell_paths(PathMessage::SetRelaying(relays));
+    }
+
+    fn streams(&self) -> Option<Arc<Streams>> {
+        Some(Arc::clone(&self.streams))
     }
 
     fn is_running(&self) -> bool {

@@ -25,10 +25,11 @@ use relay::Relay;
 use rustix::fd::OwnedFd;
 use serde::{Deserialize, Serialize};
 use shoal_maps::MAX_WORKERS;
+use shoal_paths::{Link, Member, Path};
 use shoal_wireguard::{Identity, TIMESTAMP_STEP};
 use std::{
     io,
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     sync::{
         atomic::Ordering,
         mpsc::{RecvTimeoutError, channel},
@@ -72,6 +73,22 @@ pub(crate) struct PeerState {
     pub(crate) worker_keys: Vec<[u8; 32]>,
     /// Numbers of the workers that had a session with it.
     pub(crate) sessions: Vec<usize>,
+    /// Whether a search has chosen the endpoint.
+    #[serde(default)]
+    pub(crate) is_chosen: bool,
+    /// The overlay address of its relay.
+    #[serde(default)]
+    pub(crate) relay: Option<Ipv4Addr>,
+}
+
+impl PeerState {
+    pub(crate) fn path(&self) -> Option<Path> {
+        match self.relay {
+            Some(relay) => Some(Path::Relay(Member(relay))),
+            None if self.is_chosen => self.endpoint.map(Link::Udp).map(Path::Link),
+            None => None,
+        }
+    }
 }
 
 /// What a new engine receives from the one that it replaces. Empty if there was none.

@@ -5,6 +5,7 @@ pub(crate) mod demux;
 
 use crate::{
     address::OuterHeader,
+    detours::Detours,
     drops::{DropReason, Drops},
     handover::relay::{MAX_MESSAGE, Relay, RelayClosed, RelayState},
     peers::set::{PeerSet, WorkerMessage},
@@ -56,13 +57,15 @@ pub(crate) struct HandshakeThread {
     pub(crate) workers: Arc<[MessageSender<WorkerMessage>]>,
     pub(crate) messages: MessageReceiver<HandshakeThreadMessage>,
     pub(crate) drops: Arc<Drops>,
+    pub(crate) detours: Detours,
     pub(crate) relay_state: RelayState,
 }
 
 impl HandshakeThread {
     /// Runs until the engine ends.
     pub(crate) fn run(mut self) {
-        let (mut received, mut out) = (ReceiveBuffer::new(), Batch::new());
+        let mut received = ReceiveBuffer::new();
+        let mut out = Batch::with_detours(self.detours.clone());
         if self.relay_state.is_reading {
             self.socket.report_headers(true);
         }

@@ -29,6 +29,9 @@
 //! A peer is unresponsive if it was sent a packet and has sent nothing authentic for half a second.
 //! The engine only reports such peers ([`Engine::unresponsive`]).
 //!
+//! If a peer does not respond at its endpoint, the first worker [searches](worker::paths) for another
+//! path: through NAT, through a relay, or over [TLS](Streams).
+//!
 //! The caller sets the device's addresses, MTU, routes and link state. It should not lower the
 //! device's own `gso_max_size`. The kernel would then segment larger GSO packets in software when
 //! BPF programs redirect them into the device. Lower it on the devices where these packets
@@ -37,6 +40,7 @@
 mod address;
 #[cfg(test)]
 mod clock;
+mod detours;
 mod drops;
 mod engine;
 mod error;
@@ -50,6 +54,7 @@ mod packet;
 mod peers;
 mod worker;
 
+pub use detours::stream::{Dial, Streams};
 pub use drops::DropReason;
 pub use engine::{AddressMove, Engine, EngineConfig, UserspaceEngine};
 pub use error::{KeyError, OverlayError};
@@ -64,6 +69,7 @@ pub use peers::{
     peer::{EngineStatus, Peer, PeerStatus},
     validation::{MAX_ALLOWED_IPS, MAX_PEERS},
 };
+pub use shoal_paths::{Obstacle, PathKind, PathOptions, PathStatus};
 pub use shoal_wireguard::{Cipher, EARLIER_LAG, has_aes_instructions};
 
 /// Bytes to which `gso_max_size` (and `gso_ipv4_max_size`) of the containers' own devices may be

@@ -21,7 +21,7 @@ use crate::{
 };
 use echo::OverlayAddresses;
 use routes::{LastRoute, Routes, destination};
-use session::{Consumed, HEADER, LocalNode, PeerSession, Received};
+use session::{Consumed, HEADER, LocalNode, PeerSession, Received, endpoint::PathEvent};
 use shoal_maps::peer_of_index;
 use shoal_wireguard::{Admission, Cipher, HandshakeLimiter, Initiation, Message};
 use std::{
@@ -93,6 +93,8 @@ pub(crate) struct PeerTable {
     last_source: Option<(IpAddr, IpAddr)>,
     /// Peers that announced their workers' keys.
     announced: Vec<(u32, Vec<[u8; 32]>)>,
+    /// Only the first worker has any.
+    path_events: Vec<PathEvent>,
     ticks: u32,
     last_tick: Instant,
     /// Whether another engine replaces this one. It begins all new sessions.
@@ -122,6 +124,7 @@ impl PeerTable {
             own_address: None,
             last_source: None,
             announced: Vec::new(),
+            path_events: Vec::new(),
             ticks: 0,
             last_tick: Instant::now(),
             hands_over: false,
@@ -232,6 +235,23 @@ impl PeerTable {
         std::mem::take(&mut self.announced)
     }
 
+    pub(crate) fn take_path_events(&mut self) -> Vec<PathEvent> {
+        std::mem::take(&mut self.path_events)
+    }
+
+    pub(crate) fn session_of(&mut self, peer: u32) -> Option<&mut PeerSession> {
+        self.sessions.get_mut(&peer)
+    }
+
+    /// See [`PeerSession::retry`].
+    pub(crate) fn retry(&mut self, peer: u32, out: &mut Batch, now: Instant) {
+        if !self.hands_over
+            && let Some(session) = self.sessions.get_mut(&peer)
+        {
+            session.retry(out, &self.drops, now);
+        }
+    }
+
     /// Starts to check whether the peer responds, because another worker waits for its response.
     pub(crate) fn expect_response(&mut self, peer: u32) {
         self.sessions.get_mut(&peer).into_iter().for_each(PeerSession::expect_response);
@@ -262,8 +282,11 @@ impl PeerTable {
         let mut session = self.sessions.get_mut(&peer);
         if let Some(session) = &mut session {
             session.retire_if_doubtful(now);
+            session.follow_first_worker();
         }
         match session {
+            // The peer's first worker receives everything that takes a detour.
+            Some(session) if !self.is_first && session.has_detour() => Ok(SendVia::FirstWorker),
             // No handshake may begin: the peer would prefer its session to the other engine's.
             Some(session) if self.hands_over && !session.is_up(now) => match self.is_first {
                 true => Err(DropReason::NoAnswer),
@@ -299,8 +322,13 @@ impl PeerTable {
                 self.handle_data(from, (receiver, counter), datagram, out, now)
             }
             Some(Message::Response(response)) => admit(&mut self.limiter, from, response, out)
-                .and_then(|()| self.session(datagram)?.handle_response(from, response, out, now))
-                .map(|()| None),
+                .and_then(|()| {
+                    let session = self.session(datagram)?;
+                    session.handle_response(from, response, out, now)?;
+                    let event = session.take_new_source();
+                    self.path_events.extend(event);
+                    Ok(None)
+                }),
             Some(Message::Cookie(cookie)) => self
                 .session(datagram)
                 .and_then(|session| session.handle_cookie(cookie, now))
@@ -323,7 +351,9 @@ impl PeerTable {
     ) -> Result<Option<(usize, Checksums)>, DropReason> {
         let peer = peer_of_index(message.0);
         let session = self.sessions.get_mut(&peer).ok_or(DropReason::UnknownSession)?;
-        match session.handle_data(from, message, datagram, out, now)? {
+        let received = session.handle_data(from, message, datagram, out, now)?;
+        self.path_events.extend(session.take_new_source());
+        match received {
             Received::Keepalive => Ok(None),
             Received::Packet(len, source, checksums)
                 if self.last_routes[1].peer_of(source, &self.routes) == Some(peer) =>
@@ -374,7 +404,9 @@ impl PeerTable {
         now: Instant,
     ) {
         let result = match self.sessions.get_mut(&peer) {
-            Some(session) => session.handle_initiation(from, initiation, out, now),
+            Some(session) => session
+                .handle_initiation(from, initiation, out, now)
+                .map(|()| self.path_events.extend(session.take_new_source())),
             None => Err(DropReason::UnknownPeer),
         };
         result.unwrap_or_else(|reason| self.drops.count(reason, 1));
@@ -415,6 +447,9 @@ impl PeerTable {
                 continue;
             }
             session.tick(&self.node, out, unfragmented, &self.drops, now);
+            if session.is_handshake_overdue() {
+                self.path_events.extend(session.silence());
+            }
             if out.is_full() || unfragmented.is_full() {
                 flush(out, unfragmented);
             }
@@ -424,7 +459,8 @@ impl PeerTable {
     /// Measures all paths again if this node has another address outside the tunnel than before. It
     /// may be behind a NAT device now.
     fn check_source(&mut self) {
-        let endpoints = self.sessions.iter().filter_map(|(peer, s)| Some((peer, s.endpoint()?)));
+        let direct = self.sessions.iter().filter(|(_, session)| !session.has_detour());
+        let endpoints = direct.filter_map(|(peer, s)| Some((peer, s.endpoint()?)));
         let Some((_, to)) = endpoints.min_by_key(|(peer, _)| **peer) else { return };
         let Some(source) = (self.node.source_to)(to) else { return };
         let last = self.last_source.replace((to.ip(), source));
@@ -464,6 +500,9 @@ impl PeerTable {
             let check = session.check_liveness(out, &self.drops, now, late);
             is_waiting |= check.is_waiting;
             changed |= check.changed;
+            if check.is_overdue {
+                self.path_events.extend(session.silence());
+            }
             requested.extend(check.send_request.then_some(*peer));
             if out.is_full() {
                 flush(out);

@@ -6,6 +6,7 @@
 pub(crate) mod batch;
 pub(crate) mod channel;
 mod data_path;
+pub(crate) mod paths;
 mod polling;
 pub(crate) mod steering;
 mod timer;
@@ -14,6 +15,7 @@ pub(crate) mod udp;
 
 use crate::{
     address::OuterHeader,
+    detours::Detours,
     drops::{DropReason, Drops},
     handover::relay::{RelayClosed, RelayState},
     handshakes::HandshakeThreadMessage,
@@ -87,6 +89,9 @@ pub(crate) struct WorkerContext {
     /// Whether the worker may poll for packets that it expects at once.
     pub(crate) polls: bool,
     pub(crate) relay_state: RelayState,
+    pub(crate) detours: Detours,
+    /// Only the first worker has it.
+    pub(crate) paths: Option<paths::Paths>,
 }
 
 pub(crate) struct Worker {
@@ -175,7 +180,7 @@ impl Worker {
             polling: Polling::new(Instant::now()),
             packet: vec![0; HEADROOM + MAX_PACKET + context.tun.vnet_len()],
             received: ReceiveBuffer::new(),
-            data_path: DataPath::new(),
+            data_path: DataPath::new(&context.detours),
             context,
         };
         worker.register_packet_sources()?;
@@ -218,6 +223,7 @@ impl Worker {
                 Moved::None
             };
             self.check_liveness(now);
+            self.find_paths(now);
             let sent = if ready.tun && is_reading {
                 self.transmit(now, ready.after_pause)
             } else {
@@ -290,7 +296,13 @@ impl Worker {
                     context.peers.expect_response(peer);
                     next_liveness_check.get_or_insert(now + CHECK_INTERVAL);
                 }
+                WorkerMessage::Paths(message) => {
+                    data_path.handle_path_message(context, message, now)
+                }
                 WorkerMessage::ProbePaths => {
+                    if let Some(paths) = &mut context.paths {
+                        paths.hurry(now);
+                    }
                     let WorkerContext { peers, socket, drops, .. } = context;
                     peers.probe_paths(&mut data_path.out, now, |out| socket.send(out, drops));
                 }
@@ -382,6 +394,19 @@ impl Worker {
         }
     }
 
+    /// Runs the search for paths. During a handover, only the engine that receives the responses does.
+    fn find_paths(&mut self, now: Instant) {
+        let WorkerContext { paths, peers, socket, drops, relay_state, .. } = &mut self.context;
+        if let Some(paths) = paths
+            && relay_state.is_reading
+            && paths.advance(peers, now)
+        {
+            paths.execute(peers, &mut self.data_path.out, now);
+            socket.send(&mut self.data_path.out, drops);
+            self.idle_until = None;
+        }
+    }
+
     /// Sends one batch from the TUN device to the network. After a pause, a short first packet is
     /// sent alone.
     fn transmit(&mut self, now: Instant, after_pause: bool) -> Moved {
@@ -448,7 +473,11 @@ impl Worker {
     /// Waits for a packet, a message or the timer. None when the device was deleted.
     fn wait(&mut self, now: &mut Instant) -> Option<Ready> {
         let tick = self.idle_until.unwrap_or(self.next_tick);
-        let next = self.next_liveness_check.map_or(tick, |check| check.min(tick));
+        let search = match &self.context.paths {
+            Some(paths) if self.context.relay_state.is_reading => paths.poll_timeout(),
+            _ => None,
+        };
+        let next = self.next_liveness_check.into_iter().chain(search).fold(tick, Instant::min);
         if let Err(error) = self.timer.set(next, *now) {
             tracing::error!(
                 %error,

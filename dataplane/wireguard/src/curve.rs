@@ -114,8 +114,9 @@ impl Identity {
         }
     }
 
-    /// As [`Secret::shared`].
-    pub(crate) fn shared(&self, theirs: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
+    /// The secret shared with the owner of the other key, or none if that key is weak. Use it only
+    /// as the input of a key derivation with a label of its own.
+    pub fn shared(&self, theirs: &[u8; 32]) -> Option<Zeroizing<[u8; 32]>> {
         let known = self.peers().get(theirs).cloned();
         if let Some(shared) = known {
             return shared.get_or_init(|| self.secret.shared(theirs)).clone();

@@ -42,11 +42,13 @@ use shoal_lb::{
     MasqueradeSettings, NodeSettings, PortEntry, Protocol, Subnet, VipEntry,
 };
 use shoal_links::{Attachment, Reach};
-use shoal_model::{NetAddresses, NodeTable, PortKey, TableNetwork, TableService, TableTask};
-use shoal_net::{NetEndpoint, NetPeer, NetTable};
+use shoal_model::{
+    NetAddresses, NodeTable, PortKey, TableNetwork, TablePeer, TableService, TableTask,
+};
+use shoal_net::{NetEndpoint, NetPeer, NetTable, PeerPaths};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
     sync::Arc,
 };
@@ -466,6 +468,7 @@ pub(crate) fn net_table(
         allowed_ips: peer.allowed_ips.clone(),
         overlay: Some(peer.overlay),
         accepts_aes: peer.accepts_aes,
+        paths: peer_paths(peer),
     });
     for (id, endpoint) in local {
         for (network, link) in links(endpoint) {
@@ -481,6 +484,17 @@ pub(crate) fn net_table(
         zone: PublicZone::default(),
         endpoints: endpoints.collect(),
         policies: Vec::new(),
+        no_relay: table.no_relay,
+    }
+}
+
+fn peer_paths(peer: &TablePeer) -> PeerPaths {
+    let endpoints = [&peer.endpoint].into_iter().chain(&peer.other_endpoints);
+    let control = endpoints.filter_map(|at| Some(SocketAddr::new(at.ip(), peer.control_port?)));
+    PeerPaths {
+        other_endpoints: peer.other_endpoints.clone(),
+        control_addresses: control.collect(),
+        no_relay: peer.no_relay,
     }
 }
 

@@ -210,7 +210,7 @@ const LB_REASONS: [(&str, &str); 20] = [
 ];
 
 /// Why the tunnel drops packets.
-const OVERLAY_REASONS: [(&str, &str); 15] = [
+const OVERLAY_REASONS: [(&str, &str); 17] = [
     (
         "device_refused",
         "The kernel rejected a decrypted packet: the device `shoal0` is down or full.",
@@ -229,6 +229,11 @@ const OVERLAY_REASONS: [(&str, &str); 15] = [
     ("no_peer", "To an address that no node has, mostly of a task that has just stopped."),
     ("not_authentic", "A message was changed on its way, or forged."),
     ("queue_full", "Too many packets waited for a handshake."),
+    (
+        "relay_denied",
+        "A relay request from a stranger or an unproven address, or one that this node cannot forward.",
+    ),
+    ("relay_limit", "Relayed traffic exceeds this node's [limit](limits.md)."),
     ("replayed", "A message came twice, or far too late."),
     ("send_failed", "The kernel rejected a datagram: no route, a firewall, or a full buffer."),
     ("source_not_allowed", "A node sent a packet with an address that is not one of its tasks'."),

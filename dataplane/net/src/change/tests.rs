@@ -10,6 +10,7 @@ fn peer(number: u16, tasks: u16) -> NetPeer {
         allowed_ips: (0..tasks).map(|task| IpAddr::from([10, a, b, task as u8]).into()).collect(),
         overlay: None,
         accepts_aes: number.is_multiple_of(2),
+        paths: crate::PeerPaths::default(),
     }
 }
 

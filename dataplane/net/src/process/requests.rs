@@ -4,10 +4,11 @@ use crate::{
     engine::AnyEngine,
     protocol::{MAX_FRAME, NetStatus, PeerReport, Reply, Request},
 };
-use shoal_overlay::{Cipher, EARLIER_LAG, encode_public_key};
+use shoal_overlay::{Cipher, EARLIER_LAG, Obstacle, PathKind, encode_public_key};
 use shoal_processes::{Channel, log::remote};
 use std::{
     collections::{BTreeSet, HashMap},
+    net::Ipv4Addr,
     sync::Arc,
     time::Duration,
 };
@@ -68,6 +69,10 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                     (Reply::Refused("another process is already taking over".into()), false)
                 }
             },
+            Ok(Request::AdoptStream) => match process.engine.streams() {
+                Some(streams) => return crate::streams::adopt(&streams, channel).await,
+                None => (Reply::Refused("the kernel's WireGuard cannot use TLS".into()), false),
+            },
             Ok(Request::LogFilter(new)) => {
                 (Reply::LogFilter(remote::respond(new.as_deref())), false)
             }
@@ -112,12 +117,23 @@ impl Process {
         let queries = self.names.counts();
         let hostnames: HashMap<&str, &str> =
             state.table.peers.iter().map(|p| (&*p.public_key, &*p.hostname)).collect();
+        let by_address: HashMap<Ipv4Addr, &str> =
+            state.table.peers.iter().filter_map(|p| Some((p.overlay?, &*p.hostname))).collect();
         let peers = engine.peers.into_iter().map(|peer| {
             let public_key = encode_public_key(&peer.public_key);
             let hostname = hostnames.get(&*public_key).copied().unwrap_or_default().to_owned();
             let (path, measured) = peer.path.unzip();
             let path = path.unwrap_or_default();
+            let kind = match peer.chosen {
+                Some(chosen) => Some(chosen.kind),
+                None => peer.last_handshake.and(peer.endpoint).map(PathKind::of_address),
+            };
+            let obstacle = peer.chosen.and_then(|chosen| chosen.obstacle);
+            let relay = peer.chosen.and_then(|chosen| by_address.get(&chosen.relay?.0));
             PeerReport {
+                path: kind.map(PathKind::name).unwrap_or_default().to_owned(),
+                relay: relay.copied().unwrap_or_default().to_owned(),
+                obstacle: obstacle.map(Obstacle::name).unwrap_or_default().to_owned(),
                 hostname,
                 public_key,
                 endpoint: peer.endpoint,

@@ -4,7 +4,9 @@ use crate::{change::TableChange, protocol::NetTable, resolvers};
 use shoal_common::{Journal, JsonFile, OnDamage};
 use shoal_dns::Forwarder;
 use shoal_links::LinksError;
-use shoal_overlay::{Cipher, KeyError, OverlayAddresses, OverlayError, Peer, decode_public_key};
+use shoal_overlay::{
+    Cipher, KeyError, OverlayAddresses, OverlayError, PathOptions, Peer, decode_public_key,
+};
 use std::{
     fs::OpenOptions,
     io::{self, Write as _},
@@ -72,6 +74,7 @@ impl Process {
     pub(super) async fn apply(&self, table: NetTable) -> Result<u64, TableError> {
         let mut state = self.state.lock().await;
         self.set_device(&mut state, table.generation, table.mtu, &table.addresses).await?;
+        self.engine.set_relaying(!table.no_relay);
         self.set_peers(&table.peers, &table.addresses)?;
         self.names.set_policies(&table.policies)?;
         self.names.set(table.names.clone());
@@ -91,6 +94,9 @@ impl Process {
             return Err(TableError::OtherBase);
         }
         self.set_device(&mut state, change.generation, change.mtu, &change.addresses).await?;
+        if change.no_relay != state.table.no_relay {
+            self.engine.set_relaying(!change.no_relay);
+        }
         let moves =
             change.moves(&state.table.peers).filter(|_| change.addresses == state.table.addresses);
         if !moves.is_some_and(|moves| moves.is_empty() || self.engine.move_addresses(&moves)) {
@@ -218,6 +224,11 @@ fn peer(
         endpoint: Some(peer.endpoint),
         allowed_ips: peer.allowed_ips.clone(),
         keepalive: Some(KEEPALIVE),
+        paths: Some(PathOptions {
+            other_endpoints: peer.paths.other_endpoints.clone(),
+            stream_addresses: peer.paths.control_addresses.clone(),
+            relays: !peer.paths.no_relay,
+        }),
         overlay_addresses: own.zip(peer.overlay).map(|(own, peer)| OverlayAddresses { own, peer }),
         cipher: match accepts_aes && peer.accepts_aes {
             true => Cipher::Aes256Gcm,
@@ -303,6 +314,7 @@ mod tests {
                 allowed_ips: Vec::new(),
                 overlay: None,
                 accepts_aes: theirs,
+                paths: crate::PeerPaths::default(),
             };
             let cipher = peer(&known, None, ours).unwrap().cipher;
             assert_eq!(cipher == Cipher::Aes256Gcm, ours && theirs, "{ours} {theirs}");

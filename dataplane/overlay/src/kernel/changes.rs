@@ -87,6 +87,7 @@ mod tests {
                 allowed_ips,
                 keepalive: Some(25),
                 overlay_addresses: None,
+                paths: None,
                 cipher: crate::Cipher::default(),
             },
         )

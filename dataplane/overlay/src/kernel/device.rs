@@ -173,6 +173,7 @@ fn configured_peer(peer: &WireguardPeerParsed) -> Option<([u8; 32], Peer)> {
             allowed_ips,
             keepalive,
             overlay_addresses: None,
+            paths: None,
             cipher: Cipher::default(),
         },
     ))

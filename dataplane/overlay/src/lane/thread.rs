@@ -196,7 +196,8 @@ impl LaneThread {
 
     fn advance(&self, lanes: &mut Lanes, now: Instant) {
         let Lanes { peer, sender, handshake, outgoing, .. } = lanes;
-        match (sender.poll(!self.is_paused && peer.record.is_reachable(now), now), outgoing) {
+        let is_direct = peer.record.is_reachable(now) && !peer.record.has_detour();
+        match (sender.poll(!self.is_paused && is_direct, now), outgoing) {
             (Some(Command::Open), _) => {
                 let (begun, initiation) = OneWayHandshake::begin(&self.identity, &peer.key);
                 *handshake = Some(begun);
@@ -344,7 +345,10 @@ impl LaneThread {
     }
 
     fn path_to(&self, peer: &LanePeer) -> Option<Path> {
-        let endpoint = peer.record.endpoint()?;
+        if peer.record.has_detour() {
+            return None;
+        }
+        let endpoint = peer.record.udp_endpoint()?;
         let HostRoute { ifindex, source, next_hop } =
             route_of_host(peer.record.source(), endpoint.ip())?;
         Some(Path { own: SocketAddr::new(source, self.port), peer: endpoint, ifindex, next_hop })

@@ -39,6 +39,8 @@ pub(crate) struct LivenessCheck {
     pub(crate) send_request: bool,
     /// The peer became unresponsive, or responds again.
     pub(crate) changed: bool,
+    /// An echo request has had time for its reply, so another path should be tried.
+    pub(crate) is_overdue: bool,
 }
 
 impl Liveness {
@@ -91,7 +93,8 @@ impl Liveness {
         if send_request {
             self.last_request = Some(now);
         }
-        LivenessCheck { is_waiting: true, send_request, changed }
+        let is_overdue = waited >= 2 * CHECK_INTERVAL + far / 2;
+        LivenessCheck { is_waiting: true, send_request, changed, is_overdue }
     }
 }
 
@@ -143,7 +146,12 @@ mod tests {
         assert!(peer.is_unresponsive());
         peer.received();
         let check = peer.check(start + Duration::from_secs(12), false, None);
-        let expected = LivenessCheck { is_waiting: false, send_request: false, changed: true };
+        let expected = LivenessCheck {
+            is_waiting: false,
+            send_request: false,
+            changed: true,
+            is_overdue: false,
+        };
         assert_eq!(check, expected);
         assert!(!peer.is_unresponsive());
     }

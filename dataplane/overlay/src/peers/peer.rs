@@ -2,11 +2,13 @@
 
 use crate::{
     LaneState,
+    detours::is_placeholder,
     drops::add,
     peers::{echo::OverlayAddresses, path::PathReport},
 };
 use ipnetwork::IpNetwork;
 use parking_lot::Mutex;
+use shoal_paths::{PathOptions, PathStatus};
 use shoal_wireguard::{Cipher, REJECT_AFTER_TIME};
 use std::{
     collections::BTreeMap,
@@ -34,6 +36,9 @@ pub struct Peer {
     /// The cipher of the sessions that this node begins with the peer. Only Shoal's engine has
     /// another than WireGuard's. The kernel's WireGuard ignores it.
     pub cipher: Cipher,
+    /// Lets the engine search for other paths if the endpoint does not respond. That needs the
+    /// endpoint and the overlay addresses. The kernel's WireGuard ignores it.
+    pub paths: Option<PathOptions>,
 }
 
 /// The state of one peer.
@@ -41,8 +46,10 @@ pub struct Peer {
 pub struct PeerStatus {
     /// Its Curve25519 public key.
     pub public_key: [u8; 32],
-    /// The UDP address to which its packets are sent.
+    /// The UDP address to which its packets are sent. On a relayed or TLS path, the last one tried.
     pub endpoint: Option<SocketAddr>,
+    /// The path that a search has chosen. None if the peer needs no search, or if no path works.
+    pub chosen: Option<PathStatus>,
     /// Time since the last completed handshake; none if there was none.
     pub last_handshake: Option<Duration>,
     /// Completed handshakes of the first worker.
@@ -88,6 +95,8 @@ pub(crate) struct PeerRecord {
     tx_packets: AtomicU64,
     handshakes: AtomicU64,
     unresponsive: AtomicBool,
+    /// Rises when the endpoint, the source or the chosen path changes.
+    endpoint_version: AtomicU64,
     /// The path MTU inside the tunnel, bytes; zero if it is not known.
     path_mtu: AtomicU16,
     /// Written rarely: after a handshake, a change of the peer's address, a measurement of its
@@ -110,6 +119,9 @@ struct Latest {
     handshake: Option<Instant>,
     cipher: Option<Cipher>,
     endpoint: Option<SocketAddr>,
+    /// The last endpoint that was not a placeholder.
+    udp_endpoint: Option<SocketAddr>,
+    chosen: Option<PathStatus>,
     source: Option<IpAddr>,
     path: Option<(PathReport, Instant)>,
 }
@@ -165,6 +177,10 @@ impl PeerRecord {
 
     pub(crate) fn set_endpoint(&self, endpoint: SocketAddr) {
         let previous = self.latest.lock().endpoint.replace(endpoint);
+        if !is_placeholder(endpoint) {
+            self.latest.lock().udp_endpoint = Some(endpoint);
+        }
+        self.endpoint_version.fetch_add(1, Ordering::Release);
         if let Some(previous) = previous
             && previous != endpoint
         {
@@ -176,9 +192,31 @@ impl PeerRecord {
         self.latest.lock().endpoint
     }
 
+    pub(crate) fn udp_endpoint(&self) -> Option<SocketAddr> {
+        self.latest.lock().udp_endpoint
+    }
+
+    pub(crate) fn has_detour(&self) -> bool {
+        self.endpoint().is_some_and(is_placeholder)
+    }
+
+    pub(crate) fn set_chosen(&self, chosen: Option<PathStatus>) {
+        self.latest.lock().chosen = chosen;
+        self.endpoint_version.fetch_add(1, Ordering::Release);
+    }
+
+    pub(crate) fn chosen(&self) -> Option<PathStatus> {
+        self.latest.lock().chosen
+    }
+
+    pub(crate) fn endpoint_version(&self) -> u64 {
+        self.endpoint_version.load(Ordering::Acquire)
+    }
+
     /// Sets this node's address for datagrams to the peer. None is the kernel's choice.
     pub(crate) fn set_source(&self, source: Option<IpAddr>) {
         self.latest.lock().source = source;
+        self.endpoint_version.fetch_add(1, Ordering::Release);
     }
 
     pub(crate) fn source(&self) -> Option<IpAddr> {
@@ -221,7 +259,8 @@ impl PeerRecord {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         PeerStatus {
             public_key,
-            endpoint: latest.endpoint,
+            endpoint: latest.udp_endpoint,
+            chosen: latest.chosen,
             last_handshake: latest.handshake.map(|then| now.saturating_duration_since(then)),
             handshakes: read(&self.handshakes),
             cipher: latest.cipher,

@@ -1,5 +1,6 @@
 //! The state of one peer at one worker: the tunnel, the address, and whether the peer responds.
 
+pub(crate) mod endpoint;
 mod timers;
 mod waiver;
 
@@ -96,6 +97,7 @@ pub(crate) struct PeerSession {
     /// Set only at the first worker. Used only if the overlay addresses are known.
     path: Option<PathProber>,
     nat: Nat,
+    path_state: endpoint::PathState,
     /// Whether a packet from the kernel was sent since the last tick.
     used_since_tick: bool,
     /// Whether a [waiver] was sent since the last tick.
@@ -124,6 +126,7 @@ impl PeerSession {
             carried_packets: false,
             path: None,
             nat: Nat::default(),
+            path_state: endpoint::PathState::default(),
             used_since_tick: false,
             waived_since_tick: false,
             first_worker: None,
@@ -136,8 +139,9 @@ impl PeerSession {
     pub(crate) fn of_other_worker(mut self, first: Arc<PeerRecord>) -> PeerSession {
         // The peer has announced its workers.
         self.tunnel.set_peer_is_shoal();
-        let (endpoint, source) = (first.endpoint(), first.source());
-        PeerSession { endpoint, source, first_worker: Some(first), ..self }
+        self.first_worker = Some(first);
+        self.follow_first_worker();
+        self
     }
 
     pub(crate) fn set_overlay_addresses(&mut self, addresses: Option<OverlayAddresses>) {
@@ -481,32 +485,13 @@ impl PeerSession {
         check
     }
 
-    fn authentic(&mut self, from: OuterHeader, bytes: usize) {
-        self.record.received(bytes);
-        if self.first_worker.is_some() {
-            return;
-        }
-        self.set_endpoint(from.peer);
-        if let Some(own) = from.own
-            && self.arrived_at.replace(own) != Some(own)
-        {
-            let is_usual = (self.source_to)(from.peer) == Some(own);
-            self.set_source((!is_usual).then_some(own));
-        }
-    }
-
-    /// The address to which the reply to a message from `from` is sent.
-    fn reply_address(&self, from: OuterHeader) -> SocketAddr {
-        self.endpoint.filter(|_| self.first_worker.is_some()).unwrap_or(from.peer)
-    }
-
     fn send(&mut self, len: usize, to: SocketAddr, out: &mut Batch) {
         out.commit(len, self.header_to(to));
         self.sent(len);
     }
 
     fn header_to(&self, peer: SocketAddr) -> OuterHeader {
-        OuterHeader { peer, own: self.source, ecn: 0 }
+        OuterHeader { peer, own: self.source, ecn: 0, needs_common_port: self.path_state.is_chosen }
     }
 
     fn sent(&mut self, len: usize) {

@@ -10,13 +10,17 @@ use crate::{
         PeerTableUpdate, PeerUpdate, echo::OverlayAddresses, peer::PeerRecord, routes::Routes,
         session::PeerSession,
     },
-    worker::channel::{Message, MessageSender},
+    worker::{
+        channel::{Message, MessageSender},
+        paths::{PathMessage, PathPeer},
+    },
 };
 use shoal_maps::session_index;
+use shoal_paths::{Member, PeerConfig};
 use shoal_wireguard::{Cipher, Identity, Initiation, Tunnel};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, hash_map::Entry},
-    net::SocketAddr,
+    net::{Ipv4Addr, SocketAddr},
     sync::{Arc, mpsc::Sender},
     time::Instant,
 };
@@ -50,6 +54,8 @@ pub(crate) enum WorkerMessage {
     ExpectResponse(u32),
     /// Start a measurement of the path to every peer. For the first worker.
     ProbePaths,
+    /// Input for the search for paths. For the first worker.
+    Paths(PathMessage),
     /// Another engine replaces this one and is reached through the relay.
     HandOver(Relay),
     /// Stop reading from device and socket, then drop the sender.
@@ -64,7 +70,12 @@ pub(crate) enum WorkerMessage {
 
 impl Message for WorkerMessage {
     fn is_traffic(&self) -> bool {
-        matches!(self, WorkerMessage::Datagram(..) | WorkerMessage::Packet(_))
+        matches!(
+            self,
+            WorkerMessage::Datagram(..)
+                | WorkerMessage::Packet(_)
+                | WorkerMessage::Paths(PathMessage::StreamRead(_))
+        )
     }
 }
 
@@ -139,6 +150,11 @@ impl PeerSet {
         let (mut routes, mut new_sessions) = (Routes::default(), Vec::new());
         let (mut updates, mut entries) = (Vec::with_capacity(peers.len()), BTreeMap::new());
         let mut owners = HashMap::new();
+        let mut path_peers: Vec<PathPeer> = Vec::new();
+        let own = peers
+            .iter()
+            .find_map(|peer| peer.overlay_addresses)
+            .map_or(Ipv4Addr::UNSPECIFIED, |addresses| addresses.own);
         for peer in peers {
             let before = self.peers.remove(&peer.public_key);
             let has_moved = before.as_ref().is_none_or(|before| before.endpoint != peer.endpoint);
@@ -164,6 +180,7 @@ impl PeerSet {
                     }
                 }
             };
+            path_peers.extend(self.path_peer(&peer, entry.number));
             for net in peer.allowed_ips {
                 routes.insert(net, entry.number);
                 owners.insert(net, entry.number);
@@ -197,7 +214,24 @@ impl PeerSet {
                 return Err(WorkerEnded);
             }
         }
+        self.tell_paths(PathMessage::SetPeers(Member(own), path_peers))?;
         if self.inherited.is_empty() { Ok(()) } else { self.replace_inherited_sessions() }
+    }
+
+    fn path_peer(&self, peer: &Peer, number: u32) -> Option<PathPeer> {
+        let config = PeerConfig {
+            member: Member(peer.overlay_addresses?.peer),
+            public_key: peer.public_key,
+            endpoint: peer.endpoint?,
+            options: peer.paths.clone()?,
+        };
+        let inherited = self.inherited.get(&peer.public_key).and_then(PeerState::path);
+        Some(PathPeer { number, config, inherited })
+    }
+
+    pub(crate) fn tell_paths(&self, message: PathMessage) -> Result<(), WorkerEnded> {
+        let is_sent = self.workers[0].sender.send(WorkerMessage::Paths(message));
+        is_sent.then_some(()).ok_or(WorkerEnded)
     }
 
     /// See [`crate::Engine::move_addresses`].
@@ -247,9 +281,12 @@ impl PeerSet {
             let has_session = |worker: &usize| peer.records[*worker].has_had_session();
             let is_reachable = peer.records[0].is_reachable(Instant::now());
             let workers = (0..peer.records.len()).filter(|_| is_reachable);
+            let chosen = peer.records[0].chosen();
             PeerState {
                 public_key: *key,
-                endpoint: peer.records[0].endpoint(),
+                endpoint: peer.records[0].udp_endpoint(),
+                is_chosen: chosen.is_some() && !peer.records[0].has_detour(),
+                relay: chosen.and_then(|chosen| chosen.relay).map(|relay| relay.0),
                 worker_keys: peer.worker_keys.clone(),
                 sessions: workers.filter(has_session).collect(),
             }

@@ -76,6 +76,7 @@ mod tests {
             allowed_ips,
             keepalive: None,
             overlay_addresses: None,
+            paths: None,
             cipher: crate::Cipher::default(),
         }
     }

@@ -1,6 +1,10 @@
 //! Outgoing datagrams, built in place in one buffer and grouped for `UDP_SEGMENT`.
 
-use crate::address::OuterHeader;
+use crate::{
+    address::OuterHeader,
+    detours::{Carrier, Detour, Detours, is_placeholder},
+};
+use shoal_paths::FRAME_HEADER;
 
 /// Datagrams one send may hold: `UDP_MAX_SEGMENTS` before Linux 6.9.
 const MAX_SEGMENTS: usize = 64;
@@ -34,14 +38,36 @@ pub(crate) struct Batch {
     buf: Vec<u8>,
     used: usize,
     groups: Vec<Group>,
+    detours: Detours,
+    /// Whether the datagrams measure the path MTU.
+    is_unfragmented: bool,
+    /// Datagrams whose detour was gone or full.
+    dropped: u64,
 }
 
 impl Batch {
     /// Bytes after which the batch should be sent before more is added.
     pub(crate) const FULL: usize = 128 * 1024;
 
+    #[cfg(test)]
     pub(crate) fn new() -> Batch {
-        Batch { buf: vec![0; CAPACITY], used: 0, groups: vec![] }
+        Batch::with_detours(Detours::default())
+    }
+
+    pub(crate) fn with_detours(detours: Detours) -> Batch {
+        Batch {
+            buf: vec![0; CAPACITY],
+            used: 0,
+            groups: vec![],
+            detours,
+            is_unfragmented: false,
+            dropped: 0,
+        }
+    }
+
+    /// Makes it a batch whose datagrams relays must not fragment.
+    pub(crate) fn unfragmented(self) -> Batch {
+        Batch { is_unfragmented: true, ..self }
     }
 
     /// Returns at least `len` bytes of room for the next datagram.
@@ -55,6 +81,40 @@ impl Batch {
     /// Adds the first `len` bytes of the [room](Batch::room) as a datagram for `to`.
     pub(crate) fn commit(&mut self, len: usize, to: impl Into<OuterHeader>) {
         let to = to.into();
+        if is_placeholder(to.peer) {
+            self.commit_on(len, self.detours.get(to.peer));
+        } else {
+            self.add(len, to);
+        }
+    }
+
+    /// As [`Batch::commit`], for a datagram that takes a detour.
+    pub(crate) fn commit_on(&mut self, mut len: usize, detour: Option<Detour>) {
+        let Some(Detour { carrier, header }) = detour else {
+            self.dropped += 1;
+            return;
+        };
+        if let Some(mut header) = header {
+            header.is_unfragmented = self.is_unfragmented;
+            let room = self.room(FRAME_HEADER + len);
+            room.copy_within(..len, FRAME_HEADER);
+            room[..FRAME_HEADER].copy_from_slice(&header.encode());
+            len += FRAME_HEADER;
+        }
+        match carrier {
+            Carrier::Udp(to) => self.add(len, to),
+            Carrier::Stream(queue) => {
+                let is_queued = queue.push(&self.room(len)[..len]);
+                self.dropped += u64::from(!is_queued);
+            }
+        }
+    }
+
+    pub(crate) fn take_dropped(&mut self) -> u64 {
+        std::mem::take(&mut self.dropped)
+    }
+
+    fn add(&mut self, len: usize, to: OuterHeader) {
         match self.groups.last_mut() {
             Some(group) if group.accepts(to, len) => {
                 group.len += len;

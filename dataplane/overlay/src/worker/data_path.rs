@@ -1,8 +1,11 @@
 //! A worker's data path: packets from the kernel become datagrams for peers, and the reverse.
 
-use super::{INITIATION, WorkerContext, batch::Batch, worker_of};
+mod indirect;
+
+use super::{INITIATION, WorkerContext, batch::Batch, paths::Arrival, worker_of};
 use crate::{
     address::OuterHeader,
+    detours::Detours,
     drops::DropReason,
     handshakes::HandshakeThreadMessage,
     lane::{self, thread::LaneMessage},
@@ -46,10 +49,10 @@ pub(crate) struct DataPath {
 }
 
 impl DataPath {
-    pub(crate) fn new() -> DataPath {
+    pub(crate) fn new(detours: &Detours) -> DataPath {
         DataPath {
-            out: Batch::new(),
-            unfragmented: Batch::new(),
+            out: Batch::with_detours(detours.clone()),
+            unfragmented: Batch::with_detours(detours.clone()).unfragmented(),
             packets: vec![],
             icmp_errors_left: MAX_ICMP_ERRORS,
             refused_batches: 0,
@@ -139,6 +142,9 @@ impl DataPath {
         now: Instant,
     ) {
         let datagram = &buf[at.clone()];
+        if context.paths.is_some() && shoal_paths::is_for_finder(datagram) {
+            return self.handle_path_datagram(context, Arrival::Udp(from), buf, at, now);
+        }
         let worker = worker_of(datagram).unwrap_or(context.number);
         let forwarded = match datagram {
             [INITIATION, ..] => {
@@ -183,6 +189,7 @@ impl DataPath {
     pub(crate) fn deliver(&mut self, context: &mut WorkerContext, buf: &mut [u8]) {
         let WorkerContext { tun, peers, socket, drops, threads, merges, .. } = context;
         socket.send(&mut self.out, drops);
+        socket.send_unfragmented(&mut self.unfragmented);
         let (vnet_len, own_address) = (tun.vnet_len(), peers.own_address());
         let kinds: &[Kind] = match (*merges, tun.udp_offload()) {
             (false, _) => &[],

@@ -99,12 +99,16 @@ impl Socket {
     /// Sends the batch and empties it. Waits a short time for room in the socket's buffer.
     /// Meanwhile packets wait in the queue of the TUN device, which drops them if it is full.
     pub(crate) fn send(&self, batch: &mut Batch, drops: &Drops) {
+        drops.count(DropReason::SendFailed, batch.take_dropped());
         // The rest of the batch does not wait again: it may have other receivers.
         let mut flags = 0;
         for groups in batch.groups().chunks(MAX_MESSAGES) {
             let mut rest = groups;
             while let Some((first, others)) = rest.split_first() {
-                let whole = rest.iter().take_while(|group| self.may_segment(group)).count();
+                let socket = self.raw_sending(first);
+                let fits =
+                    |group: &&Group| self.may_segment(group) && self.raw_sending(group) == socket;
+                let whole = rest.iter().take_while(fits).count();
                 let sent = match whole {
                     0 => {
                         self.send_one_by_one(batch, first, flags, drops);
@@ -163,7 +167,7 @@ impl Socket {
         }
     }
 
-    /// Sends at most `N` groups in one system call. Returns how many were sent.
+    /// Sends at most `N` groups of one socket in one system call. Returns how many were sent.
     fn send_groups<const N: usize>(
         &self,
         batch: &Batch,
@@ -194,15 +198,13 @@ impl Socket {
                 header.msg_controllen = bytes.len();
             }
         }
+        let socket = self.raw_sending(&groups[0]);
         // SAFETY: the first `count` messages, of which there is at least one, point to buffers that
         // live through the call, and the kernel only reads them.
         let sent = unsafe {
             match N {
-                1 => {
-                    libc::sendmsg(self.raw_sending(), &raw const messages[0].msg_hdr, flags).min(1)
-                        as c_int
-                }
-                _ => libc::sendmmsg(self.raw_sending(), messages.as_mut_ptr(), count as u32, flags),
+                1 => libc::sendmsg(socket, &raw const messages[0].msg_hdr, flags).min(1) as c_int,
+                _ => libc::sendmmsg(socket, messages.as_mut_ptr(), count as u32, flags),
             }
         };
         check(sent)?;
@@ -269,7 +271,10 @@ impl Socket {
         self.fd.as_raw_fd()
     }
 
-    fn raw_sending(&self) -> c_int {
+    fn raw_sending(&self, group: &Group) -> c_int {
+        if group.to.needs_common_port {
+            return self.raw();
+        }
         self.sending_socket.as_ref().unwrap_or(&self.fd).as_raw_fd()
     }
 }

@@ -40,6 +40,7 @@ fn tshark_decrypts_a_capture_with_the_keys() {
         allowed_ips: vec![IpAddr::from([10, 77, 0, 2]).into()],
         keepalive: None,
         overlay_addresses: None,
+        paths: None,
         cipher: Cipher::default(),
     };
     node.engine.set_peers(vec![peer]).unwrap();

@@ -52,6 +52,7 @@ fn cookie_replies_reach_workers_at_their_own_ports() {
         allowed_ips: vec![IpAddr::from(OWN).into()],
         keepalive: None,
         overlay_addresses: Some(OverlayAddresses { own: THEIRS, peer: OWN }),
+        paths: None,
         cipher: Cipher::default(),
     };
     node.engine.set_peers(vec![peer]).unwrap();

@@ -180,6 +180,7 @@ fn changes_of_the_set_do_not_disturb_a_peer_that_stays() {
                 allowed_ips: vec![format!("10.99.{round}.0/24").parse().unwrap()],
                 keepalive: None,
                 overlay_addresses: None,
+                paths: None,
                 cipher: Cipher::default(),
             };
             let peers = vec![stranger, b.as_peer(Net::underlay4(1))];

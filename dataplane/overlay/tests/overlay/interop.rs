@@ -73,6 +73,7 @@ fn exchange_pings(config: EngineConfig) {
         allowed_ips: vec!["10.77.0.2/32".parse().unwrap(), "fd00:77::2/128".parse().unwrap()],
         keepalive: None,
         overlay_addresses: None,
+        paths: None,
         cipher: Cipher::default(),
     };
     a.engine.set_peers(vec![peer]).unwrap();

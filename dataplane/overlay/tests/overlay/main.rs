@@ -7,6 +7,7 @@
 mod capture;
 mod cookies;
 mod deleted_device;
+mod detours;
 mod engines;
 mod handover;
 mod impaired_network;

@@ -212,6 +212,7 @@ impl<E: Engine> Node<E> {
             allowed_ips: vec![IpNetwork::from(self.overlay4()), IpNetwork::from(self.overlay6())],
             keepalive: None,
             overlay_addresses: None,
+            paths: None,
             cipher: Cipher::default(),
         }
     }

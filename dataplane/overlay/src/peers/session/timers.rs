@@ -76,9 +76,7 @@ impl PeerSession {
         drops: &Drops,
         now: Instant,
     ) {
-        if let Some(first) = &self.first_worker {
-            (self.endpoint, self.source) = (first.endpoint(), first.source());
-        }
+        self.follow_first_worker();
         let announces = self.carried_packets && self.announcements_left > 0 && self.is_up(now);
         if let Some(addresses) = self.addresses.filter(|_| announces) {
             self.announcements_left -= 1;
@@ -120,9 +118,10 @@ impl PeerSession {
         }
     }
 
-    /// Whether a NAT device could forget the flow to the peer.
+    /// Whether a NAT device or a firewall could forget the flow to the peer.
     fn keepalive_is_due(&self, now: Instant) -> bool {
-        self.keepalive.filter(|_| !self.nat.is_ruled_out()).is_some_and(|interval| {
+        let is_needed = self.path_state.is_anchor || !self.nat.is_ruled_out();
+        self.keepalive.filter(|_| is_needed).is_some_and(|interval| {
             self.last_sent.is_none_or(|then| now.saturating_duration_since(then) >= interval)
         })
     }

@@ -149,7 +149,8 @@ mod tests {
     fn messages_are_read_as_they_are_written() {
         for (peer, own) in [("192.0.2.1:1", "192.0.2.2"), ("[2001:db8::1]:1", "2001:db8::2")] {
             let own = own.parse().ok();
-            let to = OuterHeader { peer: peer.parse().unwrap(), own, ecn: 2 };
+            let to =
+                OuterHeader { peer: peer.parse().unwrap(), own, ecn: 2, needs_common_port: false };
             let mut messages = ControlMessages::to_send(&to, None, true);
             let length = messages.bytes().len();
             assert_eq!(messages.received(length), Received { own, ecn: 2, segment: None });

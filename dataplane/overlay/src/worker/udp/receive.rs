@@ -105,7 +105,7 @@ impl Socket {
             if let Some(peer) = decode(&addresses[i]).filter(|_| whole && len > 0) {
                 let Received { segment, own, ecn } = control[i].received(header.msg_controllen);
                 received.messages.push(GroMessage {
-                    from: OuterHeader { peer, own, ecn },
+                    from: OuterHeader { peer, own, ecn, needs_common_port: false },
                     at: i * MESSAGE_SIZE..i * MESSAGE_SIZE + len,
                     size: segment.unwrap_or(len),
                 });

@@ -76,13 +76,19 @@ fn outer_headers_are_set_and_reported_over_both_families() {
             for ecn in 0..=3 {
                 for _ in 0..2 {
                     batch.room(100)[..100].fill(7);
-                    batch.commit(100, OuterHeader { peer, own: Some(own), ecn });
+                    batch.commit(
+                        100,
+                        OuterHeader { peer, own: Some(own), ecn, needs_common_port: false },
+                    );
                 }
                 a.send(&mut batch, &Drops::default());
                 let (peer, mut count) = (SocketAddr::new(own, a.port().unwrap()), 0);
                 while b.receive(&mut received, 1) {
                     for (from, _) in received.datagrams() {
-                        assert_eq!(from, OuterHeader { peer, own: Some(other), ecn });
+                        assert_eq!(
+                            from,
+                            OuterHeader { peer, own: Some(other), ecn, needs_common_port: false }
+                        );
                         count += 1;
                     }
                 }
@@ -102,7 +108,7 @@ fn datagrams_leave_from_another_address_when_theirs_is_gone() {
     for count in [1, 2] {
         for _ in 0..count {
             batch.room(100)[..100].fill(7);
-            batch.commit(100, OuterHeader { peer, own, ecn: 0 });
+            batch.commit(100, OuterHeader { peer, own, ecn: 0, needs_common_port: false });
         }
         a.send(&mut batch, &drops);
         let mut arrived = 0;

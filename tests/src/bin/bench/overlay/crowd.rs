@@ -139,6 +139,7 @@ pub(crate) fn serve(key: &Path) -> anyhow::Result<()> {
         allowed_ips: vec![IpAddr::from(Ipv4Addr::from(0x0a63_0000 | u32::from(number))).into()],
         keepalive: Some(KEEPALIVE),
         overlay_addresses: None,
+        paths: None,
         cipher: Cipher::default(),
     };
     engine.set_peers((0..PEERS).map(peer).collect())?;

@@ -299,6 +299,7 @@ pub(crate) fn carry(
         allowed_ips: vec![std::net::IpAddr::from(peer_address).into()],
         keepalive: None,
         overlay_addresses: Some(OverlayAddresses { own, peer: peer_address }),
+        paths: None,
         cipher: if aes { Cipher::Aes256Gcm } else { Cipher::default() },
     }])?;
     loop {
