@@ -107,6 +107,9 @@ pub struct FaultyPath {
     pub endpoint: Option<SocketAddr>,
     /// What is wrong.
     pub fault: PathFault,
+    /// Whether only UDP is blocked, and the packets arrive over TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_tls: bool,
     /// Since when.
     pub since: Timestamp,
 }
@@ -175,23 +178,32 @@ impl Overlay {
                 public_key: peer.public_key.clone(),
                 endpoint: peer.endpoint,
                 fault: peer.fault(self.mtu)?,
+                uses_tls: peer.works_over_tls(),
                 since: now,
             })
         });
-        faulty.take(NodeHealth::MAX_ENTRIES).collect()
+        // Paths that work must not displace broken ones.
+        let mut faulty: Vec<FaultyPath> = faulty.collect();
+        faulty.sort_by_key(|path| path.uses_tls);
+        faulty.truncate(NodeHealth::MAX_ENTRIES);
+        faulty
     }
 }
 
 impl OverlayPeer {
+    fn works_over_tls(&self) -> bool {
+        self.path == "tls" && !self.unresponsive && self.loss != Some(1.0)
+    }
+
     /// What the last measurements say. `mtu` is the overlay's.
     fn fault(&self, mtu: u16) -> Option<PathFault> {
-        if self.unresponsive || self.loss == Some(1.0) {
+        if self.unresponsive || self.loss == Some(1.0) || self.works_over_tls() {
             return Some(PathFault::Blocked);
         }
         let loss = self.loss?;
         match self.mtu {
             None => Some(PathFault::Mtu(0)),
-            Some(path) if path < mtu => Some(PathFault::Mtu(path)),
+            Some(path) if self.is_narrow(mtu) => Some(PathFault::Mtu(path)),
             _ if loss >= MIN_REPORTED_LOSS => Some(PathFault::Loss(percent(loss))),
             _ => None,
         }

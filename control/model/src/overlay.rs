@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 /// Bytes that the tunnel adds to a packet: IPv6, UDP and WireGuard headers, and the tag.
 const OVERHEAD: u16 = 80;
+/// Bytes by which a relayed path may be narrower: the relay's header, and the precision of the probes.
+const RELAY_ALLOWANCE: u16 = 20 + 16;
 /// Lifetime of a WireGuard session, seconds. After a handshake older than this there is no session.
 const SESSION_LIFE: f64 = 180.0;
 /// Loss from which a path has a problem. Healthy networks lose less.
@@ -39,6 +41,18 @@ pub struct OverlayPeer {
     pub public_key: String,
     /// Address and port to which its packets are sent.
     pub endpoint: Option<SocketAddr>,
+    /// The kind of path: `lan`, `direct`, `relayed` or `tls`. Empty before the first handshake, and
+    /// in earlier versions.
+    pub path: String,
+    /// Host name of the node that relays its packets, if any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub relay: String,
+    /// Why the path is not better, as a name for programs.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub obstacle: String,
+    /// The same for people, with the remedy.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub explanation: String,
     /// Seconds since the last handshake.
     pub handshake_seconds: Option<f64>,
     /// Whether the last session has AES-256-GCM, and not WireGuard's own cipher.
@@ -76,6 +90,55 @@ pub struct OverlayPeer {
 }
 
 impl OverlayPeer {
+    /// The kind of path with its relay, such as `relayed via vps`.
+    pub fn path_label(&self) -> String {
+        let kind = match self.path.as_str() {
+            "" => "-",
+            "lan" => "LAN",
+            "tls" => "TLS",
+            other => other,
+        };
+        if self.relay.is_empty() { kind.to_owned() } else { format!("{kind} via {}", self.relay) }
+    }
+
+    /// A line with the kind of path, and why it is not better.
+    pub fn path_summary(&self) -> String {
+        if self.unresponsive {
+            "no response".to_owned()
+        } else if self.explanation.is_empty() {
+            self.path_label()
+        } else {
+            format!("{}: {}", self.path_label(), self.explanation)
+        }
+    }
+
+    /// Explains the obstacle on the path from the node `own`.
+    pub fn explain_obstacle(&self, own: &str) -> String {
+        const REMEDY: &str =
+            "for a direct path, open or forward the overlay's UDP port to either node";
+        let node = &self.node;
+        match self.obstacle.as_str() {
+            "peer-behind-nat" => format!("{node} is behind NAT, on another LAN"),
+            "no-route" => format!(
+                "{own} has no route to {node}; for a direct path, give both IPv4 or both IPv6"
+            ),
+            "own-port-changes" => format!("{own}'s router changes ports; {REMEDY}"),
+            "peer-port-changes" => format!("{node}'s router changes ports; {REMEDY}"),
+            "no-response" => format!("a firewall or router drops direct packets; {REMEDY}"),
+            "udp-blocked" => {
+                "UDP is blocked; for a faster path, allow UDP from both nodes to the managers"
+                    .to_owned()
+            }
+            other => other.to_owned(),
+        }
+    }
+
+    /// Whether the path MTU is lower than this kind of path requires. `mtu` is the overlay's.
+    pub(crate) fn is_narrow(&self, mtu: u16) -> bool {
+        let allowance = if self.relay.is_empty() { 0 } else { RELAY_ALLOWANCE };
+        self.mtu.is_some_and(|path| path < mtu.saturating_sub(allowance))
+    }
+
     /// Problems of the path, from fresh measurements. `mtu` is the overlay's. `received` is whether
     /// an authentic packet came from the peer since the probes began, `unknown_keys` how many
     /// handshakes with unknown keys arrived.
@@ -114,7 +177,7 @@ impl OverlayPeer {
                  packets of {} bytes pass",
                 link(mtu)
             )),
-            (_, Some(path_mtu)) if path_mtu < mtu => problems.push(format!(
+            (_, Some(path_mtu)) if self.is_narrow(mtu) => problems.push(format!(
                 "the path MTU to {node} is {path_mtu} bytes, not {mtu}: a link on the path has a \
                  smaller MTU than this node's uplink; give it an MTU of {}, or this node's uplink \
                  one of {}",
@@ -166,6 +229,20 @@ mod tests {
         assert!(healthy().find_problems(1_420, true, 5).is_empty());
         let unknown = OverlayPeer { loss: None, mtu: None, clock_ahead_seconds: None, ..healthy() };
         assert!(unknown.find_problems(1_420, true, 0).is_empty());
+    }
+
+    #[test]
+    fn a_relayed_path_is_explained_and_is_no_problem() {
+        let mut peer = OverlayPeer {
+            path: "relayed".into(),
+            relay: "vps".into(),
+            obstacle: "own-port-changes".into(),
+            mtu: Some(1_396),
+            ..healthy()
+        };
+        peer.explanation = peer.explain_obstacle("alpha");
+        assert!(peer.path_summary().starts_with("relayed via vps: alpha's router changes ports"));
+        assert!(peer.find_problems(1_420, true, 0).is_empty());
     }
 
     #[test]

@@ -19,8 +19,9 @@ use report::{Facts, Report, Subject};
 use shoal_decisions::DockerPresence;
 use shoal_lb::HostProbe;
 use shoal_links::Links;
-use shoal_model::{ControlError, HostCheckRequest, PortRange};
-use shoal_net::EngineChoice;
+use shoal_model::{ControlError, HostCheckRequest, OverlayPeer, PortRange};
+use shoal_net::{EngineChoice, NetClient};
+use shoal_network::{NET_SOCKET, overlay_state};
 use std::{
     ffi::OsString,
     fs::File,
@@ -29,6 +30,7 @@ use std::{
     net::IpAddr,
     path::{Path, PathBuf, absolute},
     process::ExitCode,
+    time::Duration,
 };
 
 /// File systems on which overlayfs keeps no writes, by their numbers in statfs(2).
@@ -125,6 +127,7 @@ async fn gather(command: Command, given: &DoctorArguments) -> Result<Facts> {
     facts.host.wsl = wsl::network(&links).await;
     let is_member = Record::exists(&data_root.join("swarm")).ok();
     if is_member == Some(true) {
+        facts.paths = paths(&daemon.exec_root, &facts.host.hostname).await.unwrap_or_default();
         for subject in [Subject::Network, Subject::Ports, Subject::Firewall] {
             facts.skip(subject, "this host is in a cluster already: run `shoal status --probe`");
         }
@@ -141,6 +144,12 @@ async fn gather(command: Command, given: &DoctorArguments) -> Result<Facts> {
         );
     }
     Ok(facts)
+}
+
+/// The overlay's paths to other nodes. `shoal net` knows them even while the daemon is down.
+async fn paths(exec_root: &Path, hostname: &str) -> Result<Vec<OverlayPeer>> {
+    let status = NetClient::connect(&exec_root.join(NET_SOCKET)).await?.status().await?;
+    Ok(overlay_state(hostname, &status, &status, Duration::from_secs(1), false).peers)
 }
 
 fn is_root() -> bool {

@@ -165,7 +165,7 @@ fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {
             let (what, remedy) = super::paths::describe(path, "between them", name);
             let object = format!("nodes {name} and {}", path.node);
             let fault = super::paths::fault_of(path.fault);
-            let faulty = finding(Severity::Warning, fault, &object, what, remedy);
+            let faulty = finding(super::paths::severity_of(path), fault, &object, what, remedy);
             Finding { since: Some(path.since), ..faulty }
         }));
     }

@@ -21,6 +21,7 @@ struct Report<'a> {
 /// `ready`: the nodes that are up, by id.
 pub(super) fn findings(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Finding> {
     let mut by_fault: BTreeMap<Fault, Paths<'_>> = BTreeMap::new();
+    let mut over_tls = Paths::new();
     for (node, health) in ready {
         for path in &health.paths {
             // A node that is down is reported as such.
@@ -30,16 +31,23 @@ pub(super) fn findings(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Fin
                 continue;
             };
             let (a, b) = (node.id.as_str(), other.id.as_str());
-            let report = by_fault
-                .entry(fault_of(path.fault))
-                .or_default()
-                .entry((a.min(b), a.max(b)))
-                .or_insert(Report { path, since: path.since });
+            let paths = if path.uses_tls {
+                &mut over_tls
+            } else {
+                by_fault.entry(fault_of(path.fault)).or_default()
+            };
+            let report =
+                paths.entry((a.min(b), a.max(b))).or_insert(Report { path, since: path.since });
             report.since = report.since.min(path.since);
         }
     }
     let found = by_fault.into_iter().flat_map(|(fault, paths)| blame(state, fault, paths));
-    found.collect()
+    found.chain(blame(state, Fault::PortBlocked, over_tls)).collect()
+}
+
+/// A path over TLS works, and the operator may be unable to change the firewall.
+pub(super) fn severity_of(path: &FaultyPath) -> Severity {
+    if path.uses_tls { Severity::Notice } else { Severity::Warning }
 }
 
 pub(super) fn fault_of(fault: PathFault) -> Fault {
@@ -71,7 +79,7 @@ fn blame(state: &State, fault: Fault, mut paths: Paths<'_>) -> Vec<Finding> {
         let (a, b) = (state.nodes.get(*a)?.hostname(), state.nodes.get(*b)?.hostname());
         let object = format!("nodes {a} and {b}");
         let (what, remedy) = describe(report.path, "between them", a);
-        let found = finding(Severity::Warning, fault, &object, what, remedy);
+        let found = finding(severity_of(report.path), fault, &object, what, remedy);
         Some(Finding { since: Some(report.since), ..found })
     });
     found.extend(single);
@@ -81,9 +89,10 @@ fn blame(state: &State, fault: Fault, mut paths: Paths<'_>) -> Vec<Finding> {
 fn node_finding(state: &State, fault: Fault, id: &str, paths: &Paths<'_>) -> Option<Finding> {
     let name = state.nodes.get(id)?.hostname();
     let others = format!("between it and {}", plural(paths.len(), "other node"));
-    let (what, remedy) = describe(paths.values().next()?.path, &others, name);
+    let path = paths.values().next()?.path;
+    let (what, remedy) = describe(path, &others, name);
     let since = paths.values().map(|report| report.since).min();
-    let found = finding(Severity::Warning, fault, &format!("node {name}"), what, remedy);
+    let found = finding(severity_of(path), fault, &format!("node {name}"), what, remedy);
     Some(Finding { since, ..found })
 }
 
@@ -95,8 +104,13 @@ pub(super) fn describe(path: &FaultyPath, between: &str, node: &str) -> (String,
             let port = path.endpoint.map_or("the overlay's port".to_owned(), |endpoint| {
                 format!("port {}/udp", endpoint.port())
             });
+            let effect = if path.uses_tls {
+                "use TLS, which is slower, because UDP is blocked"
+            } else {
+                "get no response"
+            };
             (
-                format!("overlay packets {between} get no response"),
+                format!("overlay packets {between} {effect}"),
                 format!("open {port} in the firewalls {between}, in both directions; {check}"),
             )
         }

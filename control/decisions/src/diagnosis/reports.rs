@@ -149,7 +149,9 @@ pub(super) fn is_to_blame(state: &State, reports: &HealthReports, task: &Task, b
     let reaches = |from: &Node, to: &Node| {
         let mut faulty = reports.get(&from.id).into_iter().flat_map(|health| &health.paths);
         from.status.state == NodeState::Ready
-            && !faulty.any(|path| Some(&path.public_key) == to.overlay.public_key.as_ref())
+            && !faulty.any(|path| {
+                !path.uses_tls && Some(&path.public_key) == to.overlay.public_key.as_ref()
+            })
     };
     reaches(by, own) && reaches(own, by)
 }

@@ -51,7 +51,7 @@ pub use networks::{
     BRIDGE, ContainerLink, DataPlane, Endpoint, EndpointNetwork, EndpointRequest, IpamChoices,
     NetworkDefinition, NetworkDriver, NetworkRequest, PortBinding, endpoint_id,
 };
-pub use node_plane::{ClusterSettings, FIRST_MTU, NodePlane, NodePlaneConfig};
+pub use node_plane::{ClusterSettings, FIRST_MTU, NET_SOCKET, NodePlane, NodePlaneConfig};
 pub use own_networks::addresses::{AddressPool, AddressSettings};
 pub use own_networks::configuration::{Configuration, define_node_local};
 pub use own_networks::definition::PREDEFINED;

@@ -43,7 +43,7 @@ const FREE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Names in the run-time directory: socket of the `shoal net` process, and network namespaces of
 /// containers.
-pub(crate) const NET_SOCKET: &str = "net.sock";
+pub const NET_SOCKET: &str = "net.sock";
 pub(crate) const NAMESPACES: &str = "netns";
 /// The same for the records of attached containers.
 const ENDPOINTS: &str = "endpoints";

@@ -1,7 +1,7 @@
 //! From the facts about a host to the report and the exit code. Pure.
 use serde::Serialize;
 use shoal_decisions::{HostFacts, check_host};
-use shoal_model::{Fault, Finding, Severity, Timestamp};
+use shoal_model::{Fault, Finding, OverlayPeer, Severity, Timestamp};
 use shoal_network::ClosedPort;
 use std::{collections::BTreeMap, fmt, path::PathBuf};
 
@@ -57,6 +57,8 @@ pub(super) struct Facts {
     pub(super) clock_runs_free: bool,
     pub(super) address_error: Option<String>,
     pub(super) closed: Vec<ClosedPort>,
+    /// The paths to other nodes, if the host is in a cluster.
+    pub(super) paths: Vec<OverlayPeer>,
     skipped: BTreeMap<Subject, String>,
 }
 
@@ -125,6 +127,8 @@ pub(super) struct Report {
     hostname: String,
     verdict: Verdict,
     checks: Vec<Check>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    paths: Vec<OverlayPeer>,
 }
 
 /// The numbers are the exit codes. The first two mean what they mean for `shoal status`.
@@ -157,7 +161,7 @@ impl Report {
             let own = found.iter().filter(|(of, _)| *of == subject).map(|(_, one)| one.clone());
             Check { name, findings: own.collect(), not_checked: facts.skipped.remove(&subject) }
         });
-        Report { hostname: facts.host.hostname, verdict, checks: checks.into() }
+        Report { hostname: facts.host.hostname, verdict, checks: checks.into(), paths: facts.paths }
     }
 
     pub(super) fn exit_code(&self) -> u8 {
@@ -177,6 +181,10 @@ impl fmt::Display for Report {
             let mut lines = lines.map(|line| line.replace(char::is_control, " "));
             writeln!(f, "{name:<10}{}", lines.next().as_deref().unwrap_or("ok"))?;
             lines.try_for_each(|line| writeln!(f, "{:<10}{line}", ""))?;
+        }
+        for peer in &self.paths {
+            let line = format!("to {}: {}", peer.node, peer.path_summary());
+            writeln!(f, "{:<10}{}", "path", line.replace(char::is_control, " "))?;
         }
         let verdict = match self.verdict {
             Verdict::Ready => "is ready to be a node",

@@ -99,7 +99,16 @@ pub(super) fn of_net(families: &Families<'_>, net: &NetStatus) -> anyhow::Result
         "Longest packet that reaches a peer without fragmentation, as last measured.",
         &["peer"],
     )?;
+    let path = families.gauge(
+        "shoal_overlay_path_info",
+        "1 for the path to a peer, with its kind (lan, direct, relayed or tls) and why it is not better.",
+        &["peer", "kind", "relay", "obstacle"],
+    )?;
     for peer in &net.peers {
+        if !peer.path.is_empty() {
+            path.with_label_values(&[&peer.hostname, &peer.path, &peer.relay, &peer.obstacle])
+                .set(1);
+        }
         if let Some(time) = peer.round_trip {
             round_trip.with_label_values(&[&peer.hostname]).set(time);
         }

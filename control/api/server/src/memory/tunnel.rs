@@ -10,6 +10,7 @@ impl Tunnel for MemorySwarm {
         let reachable = OverlayPeer {
             node: "beta".to_owned(),
             endpoint: "192.0.2.2:51820".parse().ok(),
+            path: "direct".to_owned(),
             handshake_seconds: Some(41.3),
             round_trip_seconds: Some(0.000_25),
             loss: Some(0.0),

@@ -43,6 +43,7 @@ async fn check_all(client: &Client, output: Output) -> CliResult<()> {
                 println!("{}: its paths could not be probed: {}", node.node, node.error);
             }
             nodes.iter().filter_map(plain_peers).for_each(|line| print!("{line}"));
+            nodes.iter().for_each(|node| print!("{}", obstacles(node)));
             for (from, to) in paths() {
                 to.problems.iter().for_each(|problem| println!("{from} to {}: {problem}", to.node));
             }
@@ -79,16 +80,26 @@ fn text(overlay: &Overlay) -> String {
         "MTU",
         "RECEIVED",
         "SENT",
+        "PATH",
     ]);
     overlay.peers.iter().for_each(|peer| table.row(row(peer)));
     let mut out = table.render();
     out.extend(plain_peers(overlay));
+    out.push_str(&obstacles(overlay));
     for peer in &overlay.peers {
         peer.problems
             .iter()
             .for_each(|problem| out.push_str(&format!("{}: {problem}\n", peer.node)));
     }
     out
+}
+
+/// A line for each path that could be better.
+fn obstacles(overlay: &Overlay) -> String {
+    let line = |peer: &OverlayPeer| {
+        format!("{} to {}: {}\n", overlay.node, peer.node, peer.path_summary())
+    };
+    overlay.peers.iter().filter(|peer| !peer.obstacle.is_empty()).map(line).collect()
 }
 
 /// A line with the peers to which a node sends without encryption.
@@ -114,6 +125,7 @@ fn row(peer: &OverlayPeer) -> Vec<String> {
         or_dash(peer.mtu.map(|mtu| mtu.to_string())),
         traffic(peer.received_bytes, peer.received_bytes_per_second),
         traffic(peer.sent_bytes, peer.sent_bytes_per_second),
+        peer.path_label(),
     ]
 }
 

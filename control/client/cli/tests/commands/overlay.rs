@@ -3,9 +3,9 @@ use crate::fixture::outcome;
 use shoal_api::{memory::MemorySwarm, testserver::TestServer};
 
 const LIST: &str = "\
-NODE      ENDPOINT          HANDSHAKE   ROUND TRIP   LOSS      MTU       RECEIVED         SENT
-beta      192.0.2.2:51820   41s ago     0.25ms       0%        1420      2MB (12.5MB/s)   1kB (0B/s)
-gamma     192.0.2.3:51820   -           -            -         -         0B (0B/s)        0B (0B/s)
+NODE      ENDPOINT          HANDSHAKE   ROUND TRIP   LOSS      MTU       RECEIVED         SENT         PATH
+beta      192.0.2.2:51820   41s ago     0.25ms       0%        1420      2MB (12.5MB/s)   1kB (0B/s)   direct
+gamma     192.0.2.3:51820   -           -            -         -         0B (0B/s)        0B (0B/s)    -
 ";
 
 #[test]

@@ -29,6 +29,10 @@ pub fn overlay(
             public_key: peer.public_key.clone(),
             endpoint: peer.endpoint,
             handshake_seconds: peer.last_handshake,
+            path: peer.path.clone(),
+            relay: peer.relay.clone(),
+            obstacle: peer.obstacle.clone(),
+            explanation: String::new(),
             aes: peer.aes,
             plain: false,
             round_trip_seconds: peer.round_trip,
@@ -44,6 +48,7 @@ pub fn overlay(
             unresponsive: peer.unresponsive,
             problems: Vec::new(),
         };
+        shown.explanation = shown.explain_obstacle(node);
         if probed {
             shown.problems = shown.find_problems(now.mtu, received > 0, came);
         }

@@ -7,6 +7,8 @@ import { services } from './services.js';
 
 // The loss from which `shoal status` names a path.
 const MAX_LOSS = 0.01;
+// Bytes by which a relayed path may be narrower.
+const RELAY_ALLOWANCE = 36;
 
 export const isAboutNodes = (finding) => /^(node|path|manager)/.test(finding.Object);
 
@@ -72,6 +74,7 @@ function pathTable(page, concerns) {
   return table('paths', rows.sort(worstFirst), [
     ['Path', (row) => [row.name, detail(row.Endpoint)], (row) => row.name],
     ['State', (row) => [badge(row), row.Plain && detail('plain, not encrypted')]],
+    ['Kind', (row) => [pathKind(row), detail(row.Explanation)], pathKind],
     figure('Round trip', 'RoundTripSeconds', (seconds) => latency(seconds * 1e6)),
     figure('Loss', 'Loss', percent),
     figure('MTU', 'MTU', String),
@@ -81,10 +84,15 @@ function pathTable(page, concerns) {
   ], page.data.paths ? 'None.' : 'Loading from the nodes …');
 }
 
-function pathState({ Node, Silent, Loss, MTU, Plain, HandshakeSeconds }, fullMtu, down) {
+function pathKind({ Path = '', Relay }) {
+  const kind = { lan: 'LAN', tls: 'TLS' }[Path] ?? Path;
+  return Relay ? `${kind} via ${Relay}` : kind;
+}
+
+function pathState({ Node, Relay, Silent, Loss, MTU, Plain, HandshakeSeconds }, fullMtu, down) {
   if (Silent || Loss === 1) return { tone: 'bad', state: 'no response' };
   if (down.has(Node)) return { tone: 'warning', state: 'node is down' };
   if (Loss >= MAX_LOSS) return { tone: 'warning', state: 'loses packets' };
-  if (MTU && MTU < fullMtu) return { tone: 'warning', state: 'small MTU' };
+  if (MTU && MTU < fullMtu - (Relay ? RELAY_ALLOWANCE : 0)) return { tone: 'warning', state: 'small MTU' };
   return Plain || typeof HandshakeSeconds === 'number' ? { tone: 'good', state: 'up' } : { tone: 'idle', state: 'not used yet' };
 }
