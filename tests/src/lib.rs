@@ -36,6 +36,7 @@ mod service;
 mod shop;
 mod tls;
 mod transcript;
+mod two_sites;
 pub mod usage;
 mod wire;
 
@@ -65,3 +66,4 @@ pub use request_loop::{RequestLoop, RequestLoopResult};
 pub use service::{RunningTask, nslookup};
 pub use shop::{BAD_RELEASE, Shop};
 pub use transcript::Transcript;
+pub use two_sites::{Entrance, TwoSites};

@@ -22,7 +22,7 @@ pub use shoal_labels::HTTP_PORTS as HTTP_PORTS_LABEL;
 use shoal_labels::{
     AFFINITY, AFFINITY_TIMEOUT, ALGORITHM, ALLOW_FROM, ALLOW_TO, CANARY_HEADER, CANARY_WEIGHT,
     DNS_NETWORKS as NETWORKS, DNS_PORTS as PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT,
-    POLICY_LIMITED as LIMITED, PREFER_LOCAL, SCALE_MIN, TRANSPORT, WATCH, name,
+    POLICY_LIMITED as LIMITED, PREFER, PREFER_LOCAL, SCALE_MIN, SPILL_AT, TRANSPORT, WATCH, name,
 };
 use std::{collections::BTreeMap, net::IpAddr, str::FromStr};
 
@@ -50,6 +50,8 @@ pub const STACK_NETWORKS_OPTION: &str = "stack-networks";
 const DEFAULT_AFFINITY: u32 = 10_800;
 /// Kubernetes' maximum, seconds.
 const MAX_AFFINITY: u32 = 86_400;
+/// Open connections or requests at which a near task counts as overloaded.
+const DEFAULT_SPILL_AT: u16 = 100;
 /// Maximum number of services in one policy.
 pub const MAX_ALLOWED_SERVICES: usize = 64;
 /// Maximum number of named ports of a service.
@@ -156,6 +158,9 @@ pub struct ServiceOptions {
     pub affinity: Option<u32>,
     /// Whether tasks on the caller's node are preferred.
     pub prefer_local: bool,
+    /// Set if the nearest tasks are preferred: the load of each at which traffic spills over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub near_limit: Option<u16>,
     /// How clients' packets get from node to node.
     pub transport: Transport,
     /// The service whose connections it shares.
@@ -253,6 +258,7 @@ impl ServiceOptions {
         let is_no_canary = options.canary.as_ref().is_none_or(|canary| canary.of.is_empty());
         let alone = [
             (AFFINITY_TIMEOUT, concat!(name!(AFFINITY), "=client-ip"), options.affinity.is_none()),
+            (SPILL_AT, concat!(name!(PREFER), "=near"), options.near_limit.is_none()),
             (CANARY_WEIGHT, CANARY_OF, is_no_canary),
             (CANARY_HEADER, CANARY_OF, is_no_canary),
         ];
@@ -309,6 +315,18 @@ impl ServiceOptions {
             PREFER_LOCAL => {
                 let yes = bool::from_str(&word);
                 self.prefer_local = yes.map_err(|_| refused(PREFER_LOCAL, "true or false"))?;
+            }
+            PREFER => {
+                self.near_limit = match word.as_str() {
+                    "near" => Some(DEFAULT_SPILL_AT),
+                    "none" => None,
+                    _ => return Err(refused(PREFER, "near or none")),
+                }
+            }
+            SPILL_AT => {
+                let limit = u16::from_str(&word).ok().filter(|limit| *limit > 0);
+                let limit = limit.ok_or_else(|| refused(SPILL_AT, "an integer from 1 to 65535"))?;
+                self.near_limit = self.near_limit.and(Some(limit));
             }
             TRANSPORT => {
                 self.transport = match word.as_str() {

@@ -216,8 +216,8 @@ pub(crate) fn set_veth(value: &mut Endpoint, local: &LocalVeth) {
 }
 
 /// Adds a VIP with its backends. The slots are in the order of the tasks' ids, so that equal states
-/// give equal slots. The backends of canaries follow the service's own. With `prefer_local`, the
-/// backends on this node come first within each service.
+/// give equal slots. The backends of canaries follow the service's own. Preferred backends
+/// come first within each service.
 fn add_vip<'a>(
     c: &mut Contents,
     ids: &mut Ids<'a>,

@@ -545,6 +545,14 @@ impl Lb {
         Some(self.maps.stats.read(index).connections)
     }
 
+    /// The connections that are open at a task, as far as this node knows.
+    pub fn open_connections(&self, task: &str) -> u64 {
+        let index = self.current.as_ref().and_then(|current| current.stats.index(crate::id(task)));
+        let stats = index.map(|index| self.maps.stats.read(index)).unwrap_or_default();
+        let open = (stats.active + i64::from(stats.others)).max(stats.accepted.into());
+        open.try_into().unwrap_or_default()
+    }
+
     /// Reduces the last known load of other nodes' tasks. Call it every ten seconds. Then most of a
     /// load that no new connection confirms is gone after a minute.
     pub fn age_loads(&self) {

@@ -1,5 +1,6 @@
 //! Options of services for the load balancer, in the cluster's terms.
 pub use shoal_maps::Algorithm;
+use std::collections::BTreeSet;
 
 /// A service with options, or one that a policy needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,6 +17,8 @@ pub struct ServiceEntry {
     pub affinity: u32,
     /// Whether connections through VIPs go to tasks of this node while one of them is healthy.
     pub prefer_local: bool,
+    /// Ids of further tasks that are preferred in the same way.
+    pub preferred: BTreeSet<String>,
     /// Services that get a share of its connections.
     pub canaries: Vec<CanaryEntry>,
     /// Which clients may open connections to it; `None`: all on a common network.
@@ -63,6 +66,7 @@ impl ServiceEntry {
         self.algorithm != Algorithm::LeastOfTwo
             || self.affinity != 0
             || self.prefer_local
+            || !self.preferred.is_empty()
             || !self.canaries.is_empty()
     }
 
@@ -74,6 +78,7 @@ impl ServiceEntry {
             algorithm: Algorithm::LeastOfTwo,
             affinity: 0,
             prefer_local: false,
+            preferred: BTreeSet::new(),
             canaries: Vec::new(),
             policy: None,
         }

@@ -51,24 +51,30 @@ impl<'a> Services<'a> {
         vip: &'a VipEntry,
         is_local: impl Fn(IpAddr) -> bool,
     ) -> (Vec<&'a BackendEntry>, Option<Choice>) {
-        let sorted = |vip: &'a VipEntry, local_first: bool| {
+        let service = self.get(&vip.service).filter(|service| service.has_options());
+        let canaries = service.iter().flat_map(|service| &service.canaries);
+        let with_canaries: Vec<&ServiceEntry> =
+            canaries.filter_map(|canary| self.get(&canary.service)).chain(service).collect();
+        let is_preferred = |backend: &BackendEntry| {
+            service.is_some_and(|service| service.prefer_local) && is_local(backend.address)
+                || with_canaries.iter().any(|service| service.preferred.contains(&backend.task))
+        };
+        let sorted = |vip: &'a VipEntry| {
             let mut backends: Vec<&BackendEntry> = vip.backends.iter().collect();
-            let sort_key = |b: &'a BackendEntry| {
-                (local_first && !is_local(b.address), b.task.as_str(), b.address)
-            };
+            let sort_key = |b: &'a BackendEntry| (!is_preferred(b), b.task.as_str(), b.address);
             backends.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
             backends.dedup();
             backends
         };
-        let Some(service) = self.get(&vip.service).filter(|service| service.has_options()) else {
-            return (sorted(vip, false), None);
+        let Some(service) = service else {
+            return (sorted(vip), None);
         };
-        let mut of_subsets = vec![sorted(vip, service.prefer_local)];
+        let mut of_subsets = vec![sorted(vip)];
         let mut canaries = Vec::new();
         // The managers refuse services with more canaries.
         for canary in service.canaries.iter().take(MAX_SUBSETS - 1) {
             let there = self.vips.get(&key(&canary.service, vip)).copied();
-            let backends = there.map_or_else(Vec::new, |vip| sorted(vip, service.prefer_local));
+            let backends = there.map_or_else(Vec::new, sorted);
             canaries.push((canary.weight, !backends.is_empty()));
             of_subsets.push(backends);
         }
@@ -76,14 +82,12 @@ impl<'a> Services<'a> {
         let backends = weights.iter().zip(&of_subsets).map(|(weight, backends)| Backends {
             weight: *weight,
             count: backends.len() as u32,
-            local: match service.prefer_local {
-                true => backends.iter().filter(|b| is_local(b.address)).count() as u32,
-                false => 0,
-            },
+            local: backends.iter().filter(|backend| is_preferred(backend)).count() as u32,
         });
         let mut choice = subsets(&backends.collect::<Vec<_>>());
         choice.algorithm = service.algorithm as u8;
-        choice.prefer_local = u8::from(service.prefer_local);
+        let has_preferred = choice.subsets.iter().any(|subset| subset.local > 0);
+        choice.prefer_local = u8::from(service.prefer_local || has_preferred);
         choice.affinity = service.affinity;
         let chosen = weights.iter().zip(of_subsets).filter(|(weight, _)| **weight > 0);
         (chosen.flat_map(|(_, backends)| backends).collect(), Some(choice))

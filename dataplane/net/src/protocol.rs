@@ -182,6 +182,8 @@ pub struct PeerReport {
     pub measured: Option<f64>,
     /// Mean round-trip time in seconds.
     pub round_trip: Option<f64>,
+    /// Shortest round-trip time in seconds.
+    pub min_round_trip: Option<f64>,
     /// Part of the probes without an answer, 0 to 1.
     pub loss: Option<f64>,
     /// Path MTU through the tunnel, bytes.

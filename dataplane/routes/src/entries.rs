@@ -1,7 +1,12 @@
 //! What a node's proxy is given.
 use crate::{RouteTable, Settings, Share};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    net::IpAddr,
+    sync::Arc,
+};
 use zeroize::Zeroizing;
 
 /// All that the leader gives to the proxies, by keys that mean nothing to them.
@@ -67,6 +72,12 @@ pub struct ServiceTasks {
     /// Ids of those on nodes that do not answer, while others serve. Requests do not wait for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
+    /// Ids of the tasks that get a route's requests first.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub preferred: BTreeSet<String>,
+    /// Open requests at which a task is no longer preferred: `shoal.lb.spill-at`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spill_at: Option<u16>,
     /// Whether it has others, which start or stop. Then a request is worth holding while none serves.
     pub is_changing: bool,
     /// Whether none serves, and a task waits until another one has stopped.
@@ -76,6 +87,13 @@ pub struct ServiceTasks {
     /// The services that get a share of the requests of its routes. They are among the [`Backends`], too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub canaries: Vec<Share>,
+}
+
+impl ServiceTasks {
+    /// A preferred task comes first while it has fewer open requests than this.
+    pub fn spill_limit(&self) -> u32 {
+        self.spill_at.map_or(u32::MAX, u32::from)
+    }
 }
 
 /// Stands between an alias of the proxy and the name of its network. In this form the aliases are

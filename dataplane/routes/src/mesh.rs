@@ -21,7 +21,7 @@ pub struct MeshService {
     pub destinations: Vec<Destination>,
     /// Its tasks on each network, in each family of addresses, by [`Destination::tasks`].
     pub tasks: BTreeMap<String, ServiceTasks>,
-    /// Ids of the tasks that alone get requests while one of them can be used: `shoal.lb.prefer-local`.
+    /// Ids of the tasks that alone get requests while one of them can be used: the local or near ones.
     pub preferred: Vec<String>,
     /// Ids of the tasks whose nodes ask which connections are a proxy's. Nodes of earlier versions know them
     /// by a small window.

@@ -48,6 +48,10 @@ labels! {
             "how long affinity lasts after the client's last new connection; needs `client-ip`";
         PREFER_LOCAL "shoal.lb.prefer-local" [Service] PLAIN FLAG, "`false`",
             "tasks on the client's node come first, while one of them is healthy";
+        PREFER "shoal.lb.prefer" [Service] PLAIN Words(&["near", "none"]), "`none`",
+            "`near`: the [nearest tasks](../network/service-mesh.md#nearest-tasks-first) come first, by measured round trip";
+        SPILL_AT "shoal.lb.spill-at" [Service] PLAIN Form("`1` to `65535`"), "`100`",
+            "open connections or requests for each near task at which traffic also goes to other tasks; needs `prefer=near`";
         CANARY_OF "shoal.lb.canary-of" [Service] PLAIN Form("a service"), "none",
             "this service gets a [share of that service's traffic](../network/service-mesh.md#canaries)";
         CANARY_WEIGHT "shoal.lb.canary-weight" [Service] PLAIN Form("`0` to `100`"), "`0`",

@@ -56,6 +56,7 @@ mod migrate;
 mod monitoring;
 mod moves;
 mod name_changes;
+mod near;
 mod network_plugins;
 mod night;
 mod node_local;

@@ -22,6 +22,8 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | AFFINITY
         | AFFINITY_TIMEOUT
         | PREFER_LOCAL
+        | PREFER
+        | SPILL_AT
         | CANARY_WEIGHT
         | CANARY_HEADER
         | TRANSPORT

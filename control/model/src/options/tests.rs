@@ -198,3 +198,12 @@ fn a_stored_list_of_clients_that_cannot_be_read_admits_nobody() {
         assert_eq!(ServiceOptions::from_accepted_labels(&labels).clients.allow, Some(Vec::new()));
     }
 }
+
+#[test]
+fn a_spill_limit_needs_the_preference_for_near_tasks() {
+    assert_eq!(parse(&[(PREFER, " \"Near\"\r")]).unwrap().near_limit, Some(100));
+    assert_eq!(parse(&[(PREFER, "near"), (SPILL_AT, "7")]).unwrap().near_limit, Some(7));
+    assert!(parse(&[(SPILL_AT, "7")]).is_err());
+    assert!(parse(&[(PREFER, "near"), (SPILL_AT, "0")]).is_err());
+    assert!(parse(&[(PREFER, "nearest")]).is_err());
+}

@@ -194,6 +194,7 @@ impl SessionHandler for Follower {
 /// Starts the loops of a cluster's data plane, which the daemon needs, too.
 pub(crate) fn run_plane(tasks: &mut JoinSet<()>, plane: &Arc<Plane>, http: Arc<HttpCopy>) {
     tasks.spawn(supervised("unresponsive nodes", plane.clone(), Plane::watch_unresponsive_nodes));
+    tasks.spawn(supervised("nearest tasks", plane.clone(), Plane::follow_nearness));
     tasks.spawn(supervised("plain paths", plane.clone(), Plane::probe_plain_paths));
     tasks.spawn(supervised("shoal net", plane.clone(), Plane::watch_net));
     tasks.spawn(supervised("the HTTP proxy", plane.clone(), Plane::run_proxy));

@@ -26,6 +26,7 @@ mod incremental;
 mod input;
 mod inspect;
 mod names;
+mod nearness;
 mod networks;
 mod node_plane;
 mod own_networks;

@@ -14,6 +14,7 @@ mod firewall;
 mod host_events;
 mod host_links;
 mod inspection;
+mod nearness;
 mod node_local;
 mod node_ports;
 mod overlay_paths;

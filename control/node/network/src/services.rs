@@ -2,7 +2,7 @@
 use shoal_lb::{Algorithm, AllowedPort, CanaryEntry, PolicyEntry, ServiceEntry};
 use shoal_model::{HTTP_PORTS_LABEL, NodeTable, OUTSIDE, TableService, is_guest};
 use shoal_routes::RequestOptions;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the services with options. If any service has a policy, it returns all services, since
 /// the programs then need to know each task's service. `ingress_tasks` has the keys of each
@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 pub(crate) fn service_entries(
     table: &NodeTable,
     ingress_tasks: &BTreeMap<&str, Vec<u32>>,
+    preferred: impl Fn(&TableService) -> BTreeSet<String>,
 ) -> Vec<ServiceEntry> {
     let names = Names::new(table);
     let mut canaries: BTreeMap<&str, Vec<CanaryEntry>> = BTreeMap::new();
@@ -41,6 +42,7 @@ pub(crate) fn service_entries(
             },
             affinity: options.affinity.unwrap_or(0),
             prefer_local: options.prefer_local,
+            preferred: preferred(service),
             canaries: canaries.remove(service.id.as_str()).unwrap_or_default(),
             policy: options
                 .allow_from
@@ -139,7 +141,7 @@ mod tests {
     #[test]
     fn services_that_ask_for_nothing_are_not_mentioned() {
         let table = table(vec![service("web", &[]), service("api", &[])]);
-        assert_eq!(service_entries(&table, &BTreeMap::new()), []);
+        assert_eq!(service_entries(&table, &BTreeMap::new(), |_| BTreeSet::new()), []);
     }
 
     #[test]
@@ -147,7 +149,7 @@ mod tests {
         let canary = [("shoal.lb.canary-of", "web"), ("shoal.lb.canary-weight", "10")];
         let table = table(vec![service("web", &[]), service("web-next", &canary)]);
         let keys = BTreeMap::from([("id-web-next", vec![7])]);
-        let services = service_entries(&table, &keys);
+        let services = service_entries(&table, &keys, |_| BTreeSet::new());
         let canary =
             CanaryEntry { service: "id-web-next".into(), weight: 10, ingress_tasks: vec![7] };
         assert_eq!((services.len(), services[0].id.as_str()), (1, "id-web"));
@@ -158,7 +160,10 @@ mod tests {
     fn methods_and_paths_are_allowed_to_the_proxy_alone_at_each_http_port() {
         let policy = ("shoal.policy.allow-from", "web GET,web:9090,later:1");
         let api = service("api", &[policy, ("shoal.http.ports", "80,81")]);
-        let services = service_entries(&table(vec![api, service("web", &[])]), &BTreeMap::new());
+        let services =
+            service_entries(&table(vec![api, service("web", &[])]), &BTreeMap::new(), |_| {
+                BTreeSet::new()
+            });
         let policy = services[0].policy.as_ref().unwrap();
         let ports = Vec::from_iter(policy.ports.iter().map(|p| (&*p.from, p.port, p.by_proxy)));
         assert_eq!(ports, [("id-web", 80, true), ("id-web", 81, true), ("id-web", 9090, false)]);
@@ -173,7 +178,7 @@ mod tests {
             service("shop_api", &[stack]),
             service("shop_db", &[stack, ("shoal.policy.allow-from", "api,outside,later")]),
         ]);
-        let services = service_entries(&table, &BTreeMap::new());
+        let services = service_entries(&table, &BTreeMap::new(), |_| BTreeSet::new());
         let policy = PolicyEntry {
             services: vec!["id-shop_api".into()],
             outside: true,

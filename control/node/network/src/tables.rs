@@ -30,6 +30,7 @@ use crate::{ContainerLink, NetworkDefinition, PortBinding};
 use crate::{
     direct::direct,
     names::{add_scopes, name_table, public_ports, publish},
+    nearness::{Nearness, near_for_connections, preferred_for_connections},
     own_networks::subnets,
     ports::on_node,
     services::service_entries,
@@ -147,6 +148,7 @@ pub(crate) struct NodeLinks {
     pub(crate) closed: BTreeSet<String>,
     /// The HTTP proxies of the present table.
     pub(crate) proxies: Proxies,
+    pub(crate) nearness: Nearness,
 }
 
 /// Local endpoints by the id of the task or of the single container.
@@ -224,7 +226,9 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
             ingress_tasks.insert(service.id.as_str(), keys);
         }
     }
-    lb.services = service_entries(table, &ingress_tasks);
+    lb.services = service_entries(table, &ingress_tasks, |service| {
+        preferred_for_connections(service, node, local)
+    });
     lb.host_ports = host_ports(table, local);
     lb.host_ports.retain(|port| port.v4.is_none_or(|address| holders.holds(&port.task, address)));
     proxies::add(&mut lb, &node.proxies, local);
@@ -326,7 +330,7 @@ fn subnets(table: &NodeTable) -> Vec<Subnet> {
 }
 
 /// Whether a task is a backend. A local task also needs an attached container that has not ended.
-fn serves(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
+pub(crate) fn serves(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
     task.serving && may_run(task, node, local)
 }
 
@@ -382,6 +386,8 @@ fn published(
     if !service.has_ports() && service.options.canary.is_none() {
         return keys;
     }
+    let near = near_for_connections(service, node, local);
+    let mut near_keys = Vec::new();
     for task in &service.tasks {
         let at = task.networks.iter().find(|at| at.network_id == ingress.id);
         let Some(at) = at else { continue };
@@ -415,6 +421,12 @@ fn published(
         if serves(task, node, local) {
             keys.push(key);
         }
+        if near.contains(&task.id) {
+            near_keys.push(key);
+        }
+    }
+    if !near_keys.is_empty() {
+        keys = near_keys;
     }
     let tasks: Arc<[u32]> = keys.as_slice().into();
     let bound = service.options.bound.iter();

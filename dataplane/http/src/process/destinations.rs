@@ -99,7 +99,7 @@ fn plan(mesh: &Mesh, id: &str, at: &Destination, old: &Snapshot) -> DestinationP
                     has_small_window: !own.asking.contains(task),
                 }),
                 service: Some(service.clone()),
-                is_preferred: own.preferred.contains(task),
+                preferred_below: if own.preferred.contains(task) { tasks.spill_limit() } else { 0 },
                 cookie: String::new(),
                 check: None,
             }

@@ -147,7 +147,8 @@ pub(crate) struct Member {
     pub(crate) target: Arc<Target>,
     /// `None` if it is no task.
     pub(crate) service: Option<Arc<Service>>,
-    pub(crate) is_preferred: bool,
+    /// It comes first while it has fewer open requests than this. 0 if it is not preferred.
+    pub(crate) preferred_below: u32,
     /// The value of the cookie that names it, which is the same on all nodes and tells no address.
     pub(crate) cookie: String,
     pub(crate) check: Option<Arc<Check>>,
@@ -337,6 +338,7 @@ impl Builder {
 
     fn plan(&self, name: &str, pool: &Pool, settings: &Settings, table: &RouteTable) -> PoolPlan {
         let (mut hosts, mut is_changing, mut first) = (Vec::new(), false, None);
+        let mut preferred: HashMap<&str, u32> = HashMap::new();
         for server in &pool.servers {
             match server {
                 Server::Outside { host, port } => {
@@ -352,6 +354,9 @@ impl Builder {
                         wakes: tasks.wakes,
                         options: table.options.get(service).cloned().unwrap_or_default(),
                     });
+                    preferred.extend(
+                        tasks.preferred.iter().map(|id| (id.as_str(), tasks.spill_limit())),
+                    );
                     let serving = tasks.serving.iter().map(|(id, at)| Host::Task(id.clone(), *at));
                     hosts.extend(serving.map(|host| (host, *port, Some(service.clone()))));
                     first.get_or_insert(service);
@@ -365,6 +370,10 @@ impl Builder {
         let checks: HashMap<_, _> =
             earlier.filter_map(|m| Some((&m.target, m.check.as_ref()?))).collect();
         let members = hosts.into_iter().map(|(host, port, service)| {
+            let preferred_below = match &host {
+                Host::Task(id, _) => preferred.get(id.as_str()).copied().unwrap_or(0),
+                Host::Outside(_) => 0,
+            };
             let cookie = pool.sticky.as_ref().map(|_| cookie(&host, port)).unwrap_or_default();
             let skips_verification = pool.skips_verify.unwrap_or(settings.insecure_skip_verify)
                 && pool.scheme == Scheme::Https;
@@ -379,7 +388,7 @@ impl Builder {
                 Some(check) if check.wanted == *wanted => Arc::clone(check),
                 _ => Arc::new(Check::new(wanted.clone(), &target)),
             });
-            Member { target, service, is_preferred: false, cookie, check }
+            Member { target, service, preferred_below, cookie, check }
         });
         PoolPlan {
             name: name.to_owned(),

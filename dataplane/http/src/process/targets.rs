@@ -54,7 +54,7 @@ mod tests {
         let member = |port: &u16| Member {
             target: Arc::new(target(*port)),
             service: None,
-            is_preferred: false,
+            preferred_below: 0,
             cookie: String::new(),
             check: None,
         };

@@ -86,7 +86,7 @@ impl Pool {
             });
             order
         });
-        let has_preferred = plan.members.iter().any(|member| member.is_preferred);
+        let has_preferred = plan.members.iter().any(|member| member.preferred_below > 0);
         let turn = Cell::new(rand::random::<u16>().into());
         Pool { plan, peers, account, generation, turn, has_preferred, order }
     }
@@ -102,6 +102,10 @@ impl Pool {
         ours == theirs
     }
 
+    fn is_preferred(&self, at: usize) -> bool {
+        self.peers[at].server.standing.borrow().load < self.plan.members[at].preferred_below
+    }
+
     /// One of the usable members: a preferred one that is fit, else any that is fit, else any.
     pub(super) fn choose(&self, now: Duration, is_usable: impl Fn(usize) -> bool) -> Option<usize> {
         let choice = Choice::new(self.peers.len(), |at| &self.peers[at].server.standing, now);
@@ -110,7 +114,7 @@ impl Pool {
             .skip((!self.has_preferred).into());
         let chosen = rounds.find_map(|(only_preferred, only_fit)| {
             let is_candidate = |at: usize| {
-                (!only_preferred || self.plan.members[at].is_preferred)
+                (!only_preferred || self.is_preferred(at))
                     && is_usable(at)
                     && (!only_fit || choice.is_fit(at))
             };

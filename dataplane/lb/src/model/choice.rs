@@ -34,7 +34,7 @@ impl Run<'_> {
         }
         let local = choice.prefer_local != 0 && subset.local != 0;
         if local {
-            self.step("tasks on this node are preferred");
+            self.step("local or near tasks are preferred");
         }
         let (from, count) = (subset.first, if local { subset.local } else { subset.count });
         if count == 0 {

@@ -147,6 +147,7 @@ impl Process {
                 unresponsive: peer.unresponsive,
                 measured: measured.map(|age| age.as_secs_f64()),
                 round_trip: path.round_trip.map(|time| time.as_secs_f64()),
+                min_round_trip: path.min_round_trip.map(|time| time.as_secs_f64()),
                 loss: path.loss,
                 mtu: path.mtu,
                 clock_ahead: path.clock_ahead,

@@ -42,6 +42,8 @@ const MTU_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 pub struct PathReport {
     /// Mean time from a probe to its reply.
     pub round_trip: Option<Duration>,
+    /// The shortest such time, which load on the path or the hosts affects least.
+    pub min_round_trip: Option<Duration>,
     /// Share of unanswered probes, 0 to 1.
     pub loss: Option<f64>,
     /// Length of the longest IP packet that passes the tunnel without fragmentation, bytes: at most
@@ -298,11 +300,11 @@ impl Measurement {
         let round_trip = now.saturating_duration_since(*sent);
         self.answered |= 1 << position;
         self.total_round_trip += round_trip;
-        if round_trip < self.min_round_trip
+        self.min_round_trip = self.min_round_trip.min(round_trip);
+        if round_trip == self.min_round_trip
             && let Some(theirs) = clock
         {
             let ours = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            self.min_round_trip = round_trip;
             // The peer read its clock after half of the round trip.
             let ahead =
                 theirs.as_secs_f64() - (ours.as_secs_f64() - round_trip.as_secs_f64() / 2.0);
@@ -314,6 +316,7 @@ impl Measurement {
         let replies = self.answered.count_ones();
         PathReport {
             round_trip: (replies > 0).then(|| self.total_round_trip / replies.max(1)),
+            min_round_trip: (replies > 0).then_some(self.min_round_trip),
             loss: Some(1.0 - f64::from(replies) / f64::from(PROBES_PER_TICK * PROBE_TICKS)),
             mtu: (self.largest_answered > 0).then_some(self.largest_answered),
             clock_ahead: self.clock_ahead,

@@ -1,8 +1,8 @@
 //! Status of the services that this node balances, from its table and counters. Pure.
 use crate::tables::{Endpoints, NodeLinks};
 use shoal_labels::{
-    AFFINITY, AFFINITY_TIMEOUT, ALLOW_FROM, CANARY_HEADER, CANARY_OF, CANARY_WEIGHT, PREFER_LOCAL,
-    TRANSPORT,
+    AFFINITY, AFFINITY_TIMEOUT, ALLOW_FROM, CANARY_HEADER, CANARY_OF, CANARY_WEIGHT, PREFER,
+    PREFER_LOCAL, SPILL_AT, TRANSPORT,
 };
 use shoal_lb::{Counters, PortShares, Protocol, TcpSide, id};
 use shoal_model::{
@@ -99,6 +99,10 @@ fn options(options: &ServiceOptions) -> BTreeMap<String, String> {
     }
     if options.prefer_local {
         label(PREFER_LOCAL, "true".to_owned());
+    }
+    if let Some(limit) = options.near_limit {
+        label(PREFER, "near".to_owned());
+        label(SPILL_AT, limit.to_string());
     }
     if options.transport == Transport::Direct {
         label(TRANSPORT, "direct".to_owned());

@@ -105,6 +105,8 @@ pub(crate) fn backends(
             serving,
             is_changing,
             wakes,
+            preferred: crate::nearness::preferred(service, node, local),
+            spill_at: service.options.near_limit,
             ..ServiceTasks::default()
         }
     };

@@ -1,6 +1,9 @@
 //! What the proxy for requests between services is given, and which connections go to it. Pure.
 use super::{Endpoints, NodeLinks, addresses, serves};
-use crate::services::{Names, http_ports};
+use crate::{
+    nearness::preferred,
+    services::{Names, http_ports},
+};
 use shoal_lb::{HttpPorts, MAX_HTTP_PORTS, id};
 use shoal_model::{NodeTable, OUTSIDE, TableService};
 use shoal_routes::{
@@ -132,6 +135,7 @@ fn describe(
         is_changing,
         has_successor: serving.is_empty() && super::proxies::has_successor(service),
         wakes: options.wakes,
+        spill_at: options.near_limit,
         ..ServiceTasks::default()
     };
     let vips =
@@ -145,13 +149,11 @@ fn describe(
             of_network.serving.insert(task.id.clone(), address);
         }
     }
-    let preferred =
-        serving.iter().filter(|task| options.prefer_local && task.node_id == node.node_id);
     MeshService {
         name: name.clone(),
         labels: options.requests.clone(),
         tasks,
-        preferred: preferred.map(|task| task.id.clone()).collect(),
+        preferred: preferred(service, node, local).into_iter().collect(),
         has_affinity: options.affinity.is_some(),
         access: access(service, names),
         ..MeshService::default()

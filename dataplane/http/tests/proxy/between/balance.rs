@@ -166,6 +166,22 @@ async fn preferred_tasks_and_affinity_keep_a_caller_at_one_task_while_that_serve
 }
 
 #[tokio::test]
+async fn requests_spill_over_while_the_preferred_task_is_at_its_limit() {
+    let (mut f, [near, far]) = Between::new().await;
+    f.app().preferred.push(near.id());
+    f.tasks("app").spill_at = Some(2);
+    f.send().await;
+    ask(&mut f.client(false).await, 10, &[]).await;
+    assert_eq!([near.requests(), far.requests()], [10, 0]);
+    // Each of the proxy's threads has its own count.
+    let held = (0..64).map(async |_| f.client(false).await.ask("GET app/never", &[]).await.status);
+    tokio::select! {
+        statuses = join_all(held) => panic!("{statuses:?}"),
+        _ = until("a request at the far task", async || far.requests() > 0) => {}
+    }
+}
+
+#[tokio::test]
 async fn a_request_for_a_service_at_zero_is_reported_at_once_and_answered_when_its_task_listens() {
     let (mut f, []) = Between::new().await;
     let mut client = f.client(false).await;

@@ -134,6 +134,7 @@ impl RandomTable {
                 algorithm: options.algorithm,
                 affinity: if options.affinity { 60 } else { 0 },
                 prefer_local: options.prefer_local,
+                preferred: Default::default(),
                 policy,
                 ..ServiceEntry::plain(SERVICES[index])
             }

@@ -1,0 +1,122 @@
+//! Follows round trips and loads, while a service prefers its nearest tasks.
+use super::{NET_CHECK_INTERVAL, Plane, inspection::now};
+use crate::{
+    input::Input,
+    nearness::{Nearness, TaskLoad, near, spill_reason, steadied},
+};
+use anyhow::Result;
+use shoal_common::{boxed, tick};
+use shoal_lb::id;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// The engine measures only paths with traffic, so an avoided node would otherwise stay far forever.
+const PROBE_INTERVAL: Duration = Duration::from_secs(300);
+/// How long a failure at an unpublished port counts. One connection to a port that no task uses must
+/// not end the preference for good.
+const FAILURE_NANOS: u64 = 10_000_000_000;
+
+impl Plane {
+    /// Never returns.
+    #[boxed]
+    pub async fn follow_nearness(self: Arc<Self>) {
+        tokio::join!(self.keep_nearness_current(), self.probe_avoided_nodes());
+    }
+
+    async fn keep_nearness_current(&self) {
+        let mut updates = self.completed.subscribe();
+        loop {
+            if let Some(input) = self.input_with_near_services() {
+                match self.spilling(&input) {
+                    Ok(spilling) => self
+                        .set_nearness(Nearness { round_trips: self.round_trips(&input), spilling }),
+                    Err(error) => tracing::debug!(%error, "cannot read the load of near tasks"),
+                }
+            } else {
+                self.set_nearness(Nearness::default());
+                // The plane itself holds the sender.
+                let _ = updates.changed().await;
+            }
+            tick(NET_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn probe_avoided_nodes(&self) {
+        loop {
+            tick(PROBE_INTERVAL).await;
+            if self.input_with_near_services().is_some()
+                && let Err(error) = self.overlay("", true).await
+            {
+                tracing::debug!(%error, "cannot measure the round trips to other nodes");
+            }
+        }
+    }
+
+    fn input_with_near_services(&self) -> Option<Input> {
+        let input = self.applied_input.lock().clone()?;
+        let has_any = input.table.services.iter().any(|one| one.options.near_limit.is_some());
+        has_any.then_some(input)
+    }
+
+    fn set_nearness(&self, nearness: Nearness) {
+        if self.desired.lock().node.nearness != nearness {
+            tracing::debug!(?nearness, "the round trips or the spilling services have changed");
+            self.desired.lock().node.nearness = nearness;
+            self.request_update();
+        }
+    }
+
+    fn round_trips(&self, input: &Input) -> BTreeMap<String, Duration> {
+        let status = self.status.lock();
+        let measured = status.peers.iter().filter_map(|peer| {
+            Some((
+                peer.public_key.as_str(),
+                Duration::try_from_secs_f64(peer.min_round_trip?).ok()?,
+            ))
+        });
+        let measured: BTreeMap<&str, Duration> = measured.collect();
+        let steady = input.table.peers.iter().filter_map(|peer| {
+            let stored = input.node.nearness.round_trips.get(&peer.node_id).copied();
+            let time = steadied(stored, measured.get(peer.public_key.as_str()).copied())?;
+            Some((peer.node_id.clone(), time))
+        });
+        steady.collect()
+    }
+
+    fn spilling(&self, input: &Input) -> Result<BTreeSet<String>> {
+        let table = input.balanced();
+        let ejections = self.with_lb(|lb| lb.ejections())?;
+        let mut spilling = BTreeSet::new();
+        for service in &table.services {
+            let Some(limit) = service.options.near_limit else { continue };
+            let mut loads: Vec<TaskLoad> = Vec::new();
+            for task in near(service, &input.node, &input.local) {
+                let mut failing = BTreeSet::new();
+                for ((_, port), ejection) in ejections.range((id(&task), 0)..=(id(&task), u16::MAX))
+                {
+                    let is_recent = now() < ejection.until + FAILURE_NANOS;
+                    let is_published = service.all_ports().any(|one| one.target == *port);
+                    if ejection.until != 0 && (is_recent || is_published) {
+                        failing.insert(*port);
+                    }
+                }
+                let open = self.with_lb(|lb| Ok(lb.open_connections(&task)))?;
+                loads.push(TaskLoad { open, failing });
+            }
+            let was_spilling = input.node.nearness.spilling.contains(&service.id);
+            let Some(reason) = spill_reason(&loads, limit, was_spilling) else { continue };
+            if !was_spilling {
+                tracing::info!(
+                    service = service.name,
+                    ?reason,
+                    "connections spill over to far tasks"
+                );
+            }
+            spilling.insert(service.id.clone());
+        }
+        Ok(spilling)
+    }
+}
