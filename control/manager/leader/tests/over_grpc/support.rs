@@ -308,6 +308,7 @@ impl Agent {
                         FromManager::Unsubscribe(_)
                         | FromManager::ManagersInfo(_)
                         | FromManager::ProbePaths(_)
+                        | FromManager::CallBack(_)
                         | FromManager::CheckTunnels(_) => {}
                     },
                     Ok(None) => return drop(end.send_replace(Some(Status::ok("")))),
