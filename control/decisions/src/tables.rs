@@ -225,7 +225,7 @@ impl Tables {
         let sharing = networks.filter_map(|id| self.networks.get(id)).flat_map(|on| &on.nodes);
         let is_up =
             |id: &str| self.nodes.get(id).is_some_and(|node| !node.down && node.silence.is_none());
-        sharing.chain(all).filter(move |id| *id != node && is_up(id))
+        sharing.chain(all).chain(&self.relays).filter(move |id| *id != node && is_up(id))
     }
 
     fn node(&mut self, id: &str) -> &mut NodeRows {
