@@ -9,6 +9,7 @@
 //! with [`NodePlane::shutdown`]. Those of the cluster's data plane belong to the agent.
 mod containers;
 mod host_networks;
+mod relay_streams;
 mod run_time;
 
 use crate::{ArrivingAddress, Bans, Configuration, NetworkDefinition, NetworkPlugins};

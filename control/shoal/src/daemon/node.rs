@@ -10,6 +10,7 @@ use crate::{
 };
 use anyhow::{Context, Result};
 use shoal_api::{DaemonInfo, Listener};
+use shoal_identity::RelayHandler;
 use shoal_image_sharing::Exchange;
 use shoal_links::Links;
 use shoal_network::{Guests, NodePlane, NodePlaneConfig};
@@ -73,7 +74,7 @@ impl Node {
             exchange: Arc::clone(&exchange),
             server: PeerServer::new(services, addr),
             dialer,
-            relay: Default::default(),
+            relay: RelayHandler::new(plane.relay_stream_handler()),
             links: Links::new()?,
             traffic: TrafficReaders::new(span_queue(
                 arguments.otlp_endpoint.clone(),
