@@ -6,9 +6,9 @@ use crate::{
 };
 use anyhow::ensure;
 use shoal_tests::{
-    Access::{self, DoubleNat, Ipv6Only, Nat, Public},
-    RunningTask, Segment, Sites, WEB_IMAGE, address, http_get, in_network_of, patiently, wait_for,
-    web_image,
+    Access::{self, Beside, DoubleNat, Ipv6Only, Nat, NoUdp, Public, RandomNat},
+    Node, RunningTask, Segment, Sites, WEB_IMAGE, address, http_get, in_network_of, patiently,
+    wait_for, web_image,
 };
 use std::fs;
 
@@ -16,6 +16,8 @@ const MANUAL: &str = include_str!("../../../docs/network/home-and-cloud.md");
 const COPIES: &str = "shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.State}}'";
 /// Travels in requests and volumes, and must not be readable on the way.
 const PAYLOAD: &str = "only-for-the-two-ends";
+/// The first node is the manager, and so the relay.
+const MATRIX: [Access; 8] = [Public, Nat, Beside(1), Nat, RandomNat, DoubleNat, Ipv6Only, NoUdp];
 
 fn swarm(access: &[Access]) -> Sites {
     let sites = Sites::start(access).unwrap();
@@ -38,8 +40,8 @@ fn everywhere(sites: &Sites) -> Vec<RunningTask> {
     tasks
 }
 
-fn request(sites: &Sites, from: &RunningTask, to: &RunningTask) {
-    let address = to.address_on(&sites.network_id("app").unwrap()).unwrap();
+fn request(from: &RunningTask, to: &RunningTask) {
+    let (_, address) = to.addresses[0];
     let url = format!("http://{address}/?{PAYLOAD}");
     let what = format!("a request from node{} to node{}", from.node + 1, to.node + 1);
     let response = wait_for(&what, patiently(), || in_network_of(from.pid, || http_get(&url))?);
@@ -72,6 +74,38 @@ fn move_volumes(sites: &Sites, pairs: &[[usize; 2]]) {
     }
 }
 
+/// The kind of path from a node of [`MATRIX`] to an earlier one.
+fn best_path(from: Access, to: Access, to_index: usize) -> &'static str {
+    match [from, to] {
+        [NoUdp, _] => "tls",
+        [_, Public] => "direct",
+        [Beside(other), _] if other == to_index => "lan",
+        [RandomNat | Ipv6Only, _] | [_, RandomNat] => "relayed",
+        _ => "direct",
+    }
+}
+
+fn wait_for_path(sites: &Sites, [from, to]: [usize; 2], kind: &str) {
+    wait_for(&format!("a {kind} path from node{}", from + 1), patiently(), || {
+        let path = sites.path(from, to)?;
+        ensure!(path["Path"] == kind, "{path}");
+        Ok(())
+    })
+    .unwrap();
+}
+
+fn assert_relay_is_shown(node: &Node) {
+    sh_until(node, "shoal overlay ls", "relayed via node1");
+    let config =
+        serde_json::json!({ "data-root": node.data_root(), "exec-root": node.exec_root() });
+    fs::write(node.data_root().join("doctor.json"), config.to_string()).unwrap();
+    sh_until(node, "shoal doctor --config-file doctor.json", "to node2: relayed via node1");
+    let metrics = node.metrics().unwrap();
+    let paths =
+        Vec::from_iter(metrics.lines().filter(|line| line.starts_with("shoal_overlay_path_info")));
+    assert!(paths.iter().any(|line| line.contains(r#"kind="relayed""#)), "{paths:?}");
+}
+
 #[test]
 fn workers_in_two_homes_with_the_same_address_call_back() {
     let sites = swarm(&[Public, Nat, Nat]);
@@ -87,10 +121,48 @@ fn workers_in_two_homes_with_the_same_address_call_back() {
 }
 
 #[test]
+fn each_pair_of_sites_passes_requests_and_a_volume_that_no_relay_can_read() {
+    let sites = swarm(&MATRIX);
+    let tasks = everywhere(&sites);
+    let pairs =
+        Vec::from_iter((0..tasks.len()).flat_map(|from| (0..from).map(move |to| [from, to])));
+    let both_ways = |[from, to]: &[usize; 2]| {
+        request(&tasks[*from], &tasks[*to]);
+        request(&tasks[*to], &tasks[*from]);
+    };
+    pairs.iter().for_each(both_ways);
+    tasks.iter().for_each(|task| exec(&sites, 0, task));
+    move_volumes(&sites, &pairs);
+    for [from, to] in &pairs {
+        let kind = best_path(MATRIX[*from], MATRIX[*to], *to);
+        wait_for_path(&sites, [*from, *to], kind);
+    }
+    sh_until(sites.node(0), "shoal overlay check --all && echo passed", "passed");
+    assert_relay_is_shown(sites.node(4));
+
+    let relayed = [[1, 4], [1, 6], [1, 7]];
+    let capture = sites.capture_of(sites.node(0).holder()).unwrap();
+    relayed.iter().for_each(both_ways);
+    move_volumes(&sites, &relayed);
+    let recording = capture.finish().unwrap();
+    assert!(recording.contains("shoal-call-back") && !recording.contains(PAYLOAD));
+
+    // The first router keeps its address.
+    sites.reconnect_router(1, 12).unwrap();
+    sites.reconnect_router(4, 98).unwrap();
+    sites.reconnect_router(7, 99).unwrap();
+    pairs.iter().for_each(both_ways);
+    tasks.iter().for_each(|task| exec(&sites, 0, task));
+
+    sites.node(0).kill_daemon().unwrap();
+    relayed.iter().for_each(both_ways);
+}
+
+#[test]
 fn hosts_with_only_ipv6_form_a_cluster() {
     let sites = swarm(&[Ipv6Only, Ipv6Only]);
     let tasks = everywhere(&sites);
-    request(&sites, &tasks[0], &tasks[1]);
+    request(&tasks[0], &tasks[1]);
     sh(sites.node(0), "shoal node promote node2");
     exec(&sites, 1, &tasks[0]);
 }
