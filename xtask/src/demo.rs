@@ -42,7 +42,7 @@ pub(crate) fn bench(
         "placement" => setup::build_program("shoal-tests", "shoal-bench")?,
         // The overlay engine is part of the benchmark's program. The daemon is not built, as
         // optimising it takes long.
-        "overlay" => {
+        "overlay" if part.as_deref() != Some("nat") => {
             setup::run(setup::Purpose::Bench)?;
             object::provide()?;
             setup::other_wireguards()?;

@@ -169,7 +169,7 @@ enum Task {
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
-        /// `throughput`, `links`, `latency` or `peers`, of `runtime` `pull`, `spread`, `start`,
+        /// `throughput`, `links`, `latency`, `peers` or `nat`, of `runtime` `pull`, `spread`, `start`,
         /// `bundle`, `run`, `memory`, `move`, `build`, `project` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
         /// `apps`, `nodes`, `rates` or `syns`
         part: Option<String>,

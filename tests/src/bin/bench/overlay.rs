@@ -3,6 +3,8 @@
 
 mod cipher;
 mod crowd;
+mod nat;
+mod near;
 mod players;
 mod tunnel;
 mod wire;
@@ -64,6 +66,8 @@ pub(crate) enum Part {
     Latency,
     /// Cost of a thousand idle peers, and handshakes
     Peers,
+    /// Paths through NAT and relays. Runs only when named, because it needs an optimised daemon
+    Nat,
 }
 
 /// Runs all parts, or one.
@@ -82,6 +86,10 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Peers) {
         rows.extend(crowd::rows(quick)?);
+    }
+    if only == Some(Part::Nat) {
+        rows.extend(nat::rows(runs, seconds)?);
+        rows.extend(near::rows(runs)?);
     }
     Ok(rows)
 }
