@@ -68,6 +68,10 @@ impl RawMap {
         Ok(RawMap { name, data, definition, id: info.id() })
     }
 
+    pub(crate) fn name(&self) -> &'static str {
+        self.name
+    }
+
     pub(crate) fn definition(&self) -> Definition {
         self.definition
     }

@@ -117,6 +117,23 @@ pub(crate) fn catch_up(replaced: &[Replaced]) -> Result<(), LbError> {
     caches.try_for_each(|map| map.old.copy_to(&map.new, NO_EXIST))
 }
 
+/// Warns about each cache that filled up before it was replaced.
+pub(crate) fn warn_of_evictions(replaced: &[Replaced]) {
+    for Replaced { old, new } in replaced.iter().filter(|map| map.old.is(MapType::LruHash)) {
+        let old_size = old.definition().entries;
+        // The kernel counts no evictions, and starts them while other CPUs still hold free entries.
+        let nearly_full = old_size - old_size / 4;
+        if old.count().is_ok_and(|count| count >= nearly_full) {
+            tracing::warn!(
+                cache = old.name(),
+                old_size,
+                new_size = new.definition().entries,
+                "a burst filled a cache before it grew, so older entries may have been evicted"
+            );
+        }
+    }
+}
+
 /// The maps that need their full size.
 pub(crate) fn outgrown(dir: &Path, machine: Machine, is_large: bool) -> Result<Sizes, LbError> {
     let mut sizes = Sizes::new();

@@ -6,7 +6,7 @@ use crate::{
     maps::{Maps, take},
     plain,
     programs::{Programs, stamp},
-    resize::{catch_up, outgrown},
+    resize::{catch_up, outgrown, warn_of_evictions},
     sizes::{SMALL_CLUSTER, largest_table},
 };
 use std::{mem, sync::Arc};
@@ -50,6 +50,7 @@ impl Lb {
         attach::adopt_attachments(&mut self.programs, &self.dir)?;
         catch_up(&replaced)?;
         drop(owners);
+        warn_of_evictions(&replaced);
         if let Some(xdp) = &mut self.xdp {
             xdp.reload()?;
         }

@@ -261,3 +261,34 @@ fn a_half_full_cache_grows_and_the_version_before_gets_it_at_full_size() {
         }
     });
 }
+
+#[test]
+fn a_cache_that_overflows_before_it_grows_causes_a_warning() {
+    bench("overflow", |bench| {
+        let log = log_of_growth(bench, |size| 2 * size);
+        assert!(log.contains("may have been evicted cache=\"UDP_FORWARD\""), "{log}");
+    });
+}
+
+#[test]
+fn a_cache_that_grows_in_time_causes_no_warning() {
+    bench("timely", |bench| {
+        let log = log_of_growth(bench, |size| size / 2);
+        assert!(!log.contains("evicted"), "{log}");
+    });
+}
+
+/// Adds as many entries to a small cache as `entries` returns for its size, and lets it grow.
+fn log_of_growth(bench: &Bench, entries: fn(u32) -> u32) -> String {
+    let mut lb = bench.open();
+    let map = MapData::from_pin(dir(bench).join("UDP_FORWARD")).unwrap();
+    let mut cache = HashMap::try_from(Map::LruHashMap(map)).unwrap();
+    for socket in 0..u64::from(entries(info(bench, "UDP_FORWARD").max_entries())) {
+        let key = UdpForwardKey { socket, ..UdpForwardKey::default() };
+        cache.insert(key, UdpForward::default(), 0).unwrap();
+    }
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(log.reopen().unwrap());
+    assert!(tracing::subscriber::with_default(subscriber.finish(), || resize(&mut lb)));
+    fs::read_to_string(log.path()).unwrap()
+}
