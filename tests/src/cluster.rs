@@ -174,6 +174,7 @@ impl Cluster {
                 router.script(&format!("ip link delete {}", node.name()))?;
                 node.boot(&self.guardian)?;
                 sites::plug(node, router, sites::HOME, sites::FIRST_HOST)?;
+                self.wire.set(node, true)?;
                 continue;
             }
             self.wire.leave(node)?;
