@@ -100,6 +100,11 @@ pub(crate) fn deploy(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Makes callers prefer near tasks. The stack file lacks this label, which earlier versions do not know.
+pub(crate) fn prefer_near(world: &World) -> anyhow::Result<()> {
+    world.insist("service update -d --label-add shoal.lb.prefer=near shop_web").map(drop)
+}
+
 /// Adds the floating address, once all nodes have this version.
 pub(crate) fn float(world: &World) -> anyhow::Result<()> {
     world.insist(&format!("address create {FLOATING}"))?;

@@ -8,7 +8,7 @@ use crate::{
 use anyhow::{Context as _, ensure};
 use parking_lot::{MappedRwLockReadGuard, Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use serde_json::Value;
-use shoal_tests::{Cluster, Node, Outcome, Response, engine_api, shoal, wait_for};
+use shoal_tests::{Access, Cluster, Node, Outcome, Response, engine_api, shoal, wait_for};
 use std::{
     path::PathBuf,
     process::Command,
@@ -18,6 +18,8 @@ use std::{
 };
 
 pub(crate) const NODES: usize = 5;
+/// This worker is behind NAT, except in runs with an earlier version, which may not call back.
+pub(crate) const HOME_NODE: usize = NODES - 1;
 /// How long the operator waits for a step, or for the healed cluster.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(150);
 
@@ -53,8 +55,10 @@ pub(crate) fn index(host: &str) -> anyhow::Result<usize> {
 impl World {
     /// Starts the daemons, which are in no swarm yet.
     pub(crate) fn start(earlier: Option<PathBuf>) -> anyhow::Result<Self> {
+        let access = if earlier.is_some() { Access::Public } else { Access::OpenToClients };
         let program = earlier.map_or_else(shoal, Ok)?;
-        let cluster = Cluster::builder().nodes(NODES).clients(1).without_daemons().start()?;
+        let mut cluster = Cluster::builder().nodes(NODES).clients(1).without_daemons().start()?;
+        cluster.set_access(HOME_NODE, access)?;
         for node in cluster.nodes() {
             disk::create(node)?;
             node.start_daemon_of(&program)?;

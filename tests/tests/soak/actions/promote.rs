@@ -3,11 +3,14 @@
 use crate::{
     history::Harm,
     plan::Dice,
-    world::{World, name, until},
+    world::{HOME_NODE, World, name, until},
 };
 
 pub(super) fn run(world: &World, dice: &mut Dice) -> anyhow::Result<()> {
-    let (new, old) = (dice.pick(&world.workers()), dice.pick(&world.managers()));
+    let mut candidates = world.workers();
+    candidates.retain(|node| *node != HOME_NODE);
+    let new = dice.pick(&candidates);
+    let old = dice.pick(&world.managers());
     world.history.note(format!("{} manages instead of {}", name(new), name(old)));
     promote(world, new)?;
     world.harming(&[Harm::Control], || {

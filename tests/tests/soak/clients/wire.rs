@@ -20,6 +20,11 @@ const SEALED: [u8; 3] = [10, 200, 0];
 const SESSION_LIFE: Millis = 300_000;
 /// Room for the frames of some minutes, so that none is missed before [`run`] begins.
 const BUFFER: usize = 256 << 20;
+/// The first byte of the path finder's datagrams, and the length of a relay's header.
+const PATH_MESSAGE: u8 = 0x50;
+const TO_RELAY: u8 = 0x51;
+const FROM_RELAY: u8 = 0x52;
+const RELAY_HEADER: usize = 20;
 
 /// Must be called before the first handshake.
 pub(crate) fn open(cluster: &Cluster) -> anyhow::Result<Socket> {
@@ -58,6 +63,8 @@ struct Reader {
     /// may still send in the old session. So each handshake allows each nonce once more.
     sessions: BTreeMap<(usize, usize, u32), Vec<Session>>,
     counts: BTreeMap<(usize, usize, Carried), usize>,
+    /// The nodes that have used a relay, by their overlay addresses.
+    origins: BTreeMap<Vec<u8>, usize>,
     last: Option<(usize, usize, Vec<u8>)>,
 }
 
@@ -83,8 +90,7 @@ impl Reader {
         }
         let (from, to, payload) = (node(&frame[6..12])?, node(&frame[..6])?, &ip[28..]);
         if !is_of_overlay && ip[22..24] == TUNNEL_PORT.to_be_bytes() {
-            self.read_messages(from, to, payload);
-            return Some(());
+            return self.read_tunnel(from, to, payload);
         }
         let kind = match payload.strip_prefix(&plain::VXLAN).filter(|inner| inner.len() >= 34) {
             Some(inner) if inner[0] >> 2 >= plain::PROBE => Carried::Probe,
@@ -95,6 +101,25 @@ impl Reader {
             None => Carried::Bare,
         };
         *self.counts.entry((from, to, kind)).or_default() += 1;
+        Some(())
+    }
+
+    /// A relayed message passes the switch twice. It counts once, for the two ends of its session.
+    fn read_tunnel(&mut self, from: usize, to: usize, batch: &[u8]) -> Option<()> {
+        match *batch.first()? {
+            PATH_MESSAGE => {}
+            TO_RELAY => {
+                self.origins.insert(batch.get(1..5)?.to_vec(), from);
+            }
+            FROM_RELAY => {
+                let origin = *self.origins.get(batch.get(6..10)?)?;
+                let sealed = batch.get(RELAY_HEADER..)?;
+                if *sealed.first()? != PATH_MESSAGE {
+                    self.read_messages(origin, to, sealed);
+                }
+            }
+            _ => self.read_messages(from, to, batch),
+        }
         Some(())
     }
 
