@@ -6,6 +6,10 @@ use std::{collections::HashMap, time::Duration};
 /// The engine's drop reason for handshakes with an unknown key.
 const UNKNOWN_PEER: &str = "unknown_peer";
 
+/// Opening a port is not possible everywhere.
+const RELAY_REMEDY: &str = "; behind NAT or a closed firewall, check instead that the node is up, \
+    and give a manager the label shoal.relay=true";
+
 /// `probed`: the paths were probed between the two readings.
 pub fn overlay(
     node: &str,
@@ -51,6 +55,11 @@ pub fn overlay(
         shown.explanation = shown.explain_obstacle(node);
         if probed {
             shown.problems = shown.find_problems(now.mtu, received > 0, came);
+            if let Some(problem) = shown.problems.first_mut()
+                && peer.round_trip.is_none()
+            {
+                problem.push_str(RELAY_REMEDY);
+            }
         }
         shown
     };
@@ -88,5 +97,6 @@ mod tests {
         assert!(beta.problems.is_empty());
         let checked = overlay("alpha", &before, &now, half, true);
         assert!(checked.peers[0].problems[0].contains("does not respond"));
+        assert!(checked.peers[0].problems[0].ends_with("shoal.relay=true"));
     }
 }
