@@ -7,8 +7,12 @@ use std::{collections::HashMap, time::Duration};
 const UNKNOWN_PEER: &str = "unknown_peer";
 
 /// Opening a port is not possible everywhere.
-const RELAY_REMEDY: &str = "; behind NAT or a closed firewall, check instead that the node is up, \
-    and give a manager the label shoal.relay=true";
+const RELAY_REMEDY: &str = concat!(
+    "; behind NAT or a closed firewall, check instead that the node is up, ",
+    "and give a manager the label ",
+    shoal_labels::name!(RELAY),
+    "=true"
+);
 
 /// `probed`: the paths were probed between the two readings.
 pub fn overlay(
