@@ -14,11 +14,15 @@ impl Manager {
         let Some(addr) = addr else { return Ok(()) };
         let tls = node_config(&self.certificate(), id);
         let tls = tls.map_err(|error| refuse(ErrorKind::Unknown, error))?;
-        let Err(error) = connect_to_node(addr.into(), tls.clone()).await else { return Ok(()) };
-        if connect_to_node(self.0.dialer.node(id, addr), tls).await.is_err() {
+        if connect_to_node(addr.into(), tls.clone()).await.is_ok() {
+            return Ok(());
+        }
+        if connect_to_node(self.0.dialer.node(id, addr), tls.clone()).await.is_err() {
             tracing::debug!(node = id, "promoting a node that does not respond");
             return Ok(());
         }
+        // The first attempt may have failed only because a demoted node was reopening its port.
+        let Err(error) = connect_to_node(addr.into(), tls).await else { return Ok(()) };
         let text = format!(
             "node {} cannot be a manager, because it accepts no connections ({}); open or forward \
              its control port, and if it is behind NAT, join again with the router's address as \
