@@ -15,14 +15,20 @@ pub(crate) enum Reach {
 impl Reach {
     /// `None` until the node has reported its address.
     pub(crate) fn of(node: &Node) -> Option<Reach> {
-        let advertised = node.description.as_ref()?.control_addr?.ip();
-        let is_translated = node.status.addr.parse().is_ok_and(|seen: IpAddr| seen != advertised);
+        node.description.as_ref()?.control_addr?;
         let label = node.labels.get(shoal_labels::RELAY);
-        if is_translated || label.is_some_and(|value| shoal_labels::is_true(value)) {
+        if is_behind_nat(node) || label.is_some_and(|value| shoal_labels::is_true(value)) {
             return Some(Reach::Uncertain);
         }
         Some(if node.overlay.endpoint?.is_ipv4() { Reach::Ipv4 } else { Reach::Ipv6 })
     }
+}
+
+/// Whether the leader sees the node at another address than the one that it advertises.
+pub(crate) fn is_behind_nat(node: &Node) -> bool {
+    let advertised = node.description.as_ref().and_then(|description| description.control_addr);
+    let Some(advertised) = advertised else { return false };
+    node.status.addr.parse().is_ok_and(|seen: IpAddr| seen != advertised.ip())
 }
 
 /// Ids of the nodes that are peers of all others. `present` has the reach of every node.

@@ -82,6 +82,8 @@ pub enum Fault {
     OomKill,
     /// A network has no free addresses.
     AddressesExhausted,
+    /// A service's published traffic bypasses the tunnel, and a node is behind NAT.
+    DirectAcrossNat,
     /// A service does not have the fixed address that it requests.
     AddressUnavailable,
     /// A service refers to a network that does not exist.

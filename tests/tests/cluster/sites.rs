@@ -211,3 +211,22 @@ fn the_manuals_home_server_sees_the_visitors_of_its_vps() {
         .unwrap();
     }
 }
+
+#[test]
+fn logs_and_standbys_work_between_two_homes_and_direct_transport_is_reported() {
+    let sites = swarm(&[Public, Nat, RandomNat]);
+    everywhere(&sites);
+    let manager = sites.node(0);
+    let create = format!(
+        "shoal service create --name db --constraint node.role==worker --mount src=rows,dst=/rows \
+         -p 8080:80 --label shoal.standby=10s --label shoal.lb.transport=direct {WEB_IMAGE} \
+         sh -c 'echo {PAYLOAD} | tee /rows/one; exec httpd -f'"
+    );
+    sh(manager, &create);
+    sh_until(manager, "shoal service logs db", PAYLOAD);
+    for home in [1, 2] {
+        sh_until(sites.node(home), "find . -name one -type f -exec cat {} +", PAYLOAD);
+    }
+    crate::status::advised(manager, "direct-across-nat", "service db")
+        .follow("shoal service update --label-rm * *", &[]);
+}

@@ -1,5 +1,6 @@
 //! Services whose tasks do not run, with the cause, and updates that have stopped.
 mod slots;
+mod transport;
 mod updates;
 mod waits;
 
@@ -57,6 +58,7 @@ pub(super) fn findings(
     if found.is_empty() {
         found.extend(case.not_serving().or_else(|| case.slow()).or_else(|| case.incomplete()));
     }
+    found.extend(case.direct_across_nat());
     found.extend(volumes::split(state, copies, service));
     found.extend(case.paused_update().or_else(|| case.rolled_back_update()));
     found.extend(case.unverified_update());
