@@ -19,6 +19,7 @@ mod cache;
 mod forward;
 mod kernel;
 mod listener;
+mod lookups;
 mod map_change;
 mod name;
 mod policies;
@@ -34,6 +35,7 @@ pub use forward::{
     DomainResolver, Forwarder, MAX_CONTAINER_QUERIES, MAX_FORWARDED_QUERIES, SocketFactory,
 };
 pub use kernel::ProgramLink;
+pub use lookups::{LOOKUP_BOUNDS, LookupCounts, Lookups, NameLookups, ServiceLookups};
 pub use name::search_domain;
 pub use policies::{MAX_ADDRESSES, NameRefusal, RefusedName, ServicePolicy};
 pub use ports::NamedPort;

@@ -5,6 +5,7 @@ use crate::{
     forward::{Forwarder, MAX_CONTAINER_QUERIES},
     kernel::{KernelAnswers, KernelServer, ProgramLink},
     listener::{Listeners, Outcome, Responder},
+    lookups::{LookupResult, Lookups, Recorder},
     policies::{NameRefusal, Policies, RefusedName, ServicePolicy},
     query::{MIN_UDP, Query},
     relayed,
@@ -23,6 +24,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    time::Instant,
 };
 use tokio::sync::Semaphore;
 use tokio_util::sync::DropGuard;
@@ -50,6 +52,7 @@ pub struct NameServerState {
     pub(crate) zone: RwLock<PublicZone>,
     forwarder: RwLock<Arc<Forwarder>>,
     policies: Policies,
+    lookups: Lookups,
     /// Queries that the name servers answered without resolvers. Each query is in one of
     /// these counters, so that none of them ever decreases, nor their sum.
     answered: AtomicU64,
@@ -91,6 +94,7 @@ impl NameServerState {
             zone: RwLock::default(),
             forwarder: RwLock::new(Arc::new(forwarder)),
             policies: Policies::default(),
+            lookups: Lookups::default(),
             answered: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
             cached: AtomicU64::new(0),
@@ -180,6 +184,11 @@ impl NameServerState {
         *self.forwarder.write() = Arc::new(forwarder);
     }
 
+    /// The results of the containers' lookups.
+    pub fn lookups(&self) -> &Lookups {
+        &self.lookups
+    }
+
     /// Numbers of queries since the start.
     pub fn counts(&self) -> QueryCounts {
         let in_kernel = self.kernel.as_ref().map_or(0, KernelAnswers::count);
@@ -218,6 +227,7 @@ pub struct NameServer {
     /// Id of its task, by which it finds its policy.
     task: String,
     upstream: Upstream,
+    recorder: Recorder,
     /// For the container's queries to resolvers.
     permits: Semaphore,
     /// `None`: the kernel answers none of its queries.
@@ -253,6 +263,7 @@ impl NameServer {
             networks,
             task: String::new(),
             upstream: Upstream::Node,
+            recorder: Recorder::default(),
             permits: Semaphore::new(MAX_CONTAINER_QUERIES),
             in_kernel: None,
         }
@@ -261,6 +272,11 @@ impl NameServer {
     /// Follows the policy that this task has at the time of each query.
     pub fn of_task(self, task: String) -> NameServer {
         NameServer { task, ..self }
+    }
+
+    /// Records its lookups for this service, and for the task of [`NameServer::of_task`].
+    pub fn recording_for(self, service: &str) -> NameServer {
+        NameServer { recorder: self.state.lookups.recorder(service, &self.task), ..self }
     }
 
     /// Uses a forwarder to the container's own resolvers instead of the node's.
@@ -304,11 +320,19 @@ impl NameServer {
         }
     }
 
+    fn record(&self, query: &Query, result: LookupResult, began: Instant) {
+        let is_for_addresses = matches!(query.kind(), RecordType::A | RecordType::AAAA);
+        let name = if is_for_addresses { query.text() } else { None };
+        self.recorder.record(name, result, began.elapsed());
+    }
+
     /// Completes a resolver's response to this query.
-    fn deliver(&self, query: &Query, mut response: Vec<u8>) -> Vec<u8> {
+    fn deliver(&self, query: &Query, mut response: Vec<u8>, began: Instant) -> Vec<u8> {
         if let Err(reason) = self.state.policies.admit(&self.task, query, &response) {
+            self.record(query, LookupResult::Denied, began);
             return refusal(query, reason);
         }
+        self.record(query, result_of(&response), began);
         if relayed::header(&response).is_some_and(|header| header.counts.answers == 0)
             && let Some(name) = query.text()
             && self.state.table.read().names.may_have(&self.networks, name)
@@ -344,11 +368,13 @@ impl Responder for NameServer {
                 return Outcome::Response(refusal);
             }
         };
+        let began = Instant::now();
         let table = self.state.table.read();
         if let Some(found) = Found::look_up(&table.names, &self.networks, &query) {
             self.state.answered.fetch_add(1, Relaxed);
             let response = found.write(&query, Response::new(&query));
             self.store_in_kernel(table.number, &query, &found, &response);
+            self.record(&query, result_of(&response), began);
             return Outcome::Response(response);
         }
         drop(table);
@@ -358,6 +384,7 @@ impl Responder for NameServer {
                 Ok(query) => query,
                 Err(query) => {
                     self.state.refused.fetch_add(1, Relaxed);
+                    self.record(&query, LookupResult::Denied, began);
                     return Outcome::Response(refusal(&query, NameRefusal::NotAllowed));
                 }
             };
@@ -366,25 +393,41 @@ impl Responder for NameServer {
                 return Outcome::Forward(Box::new(query));
             };
             self.state.cached.fetch_add(1, Relaxed);
-            return Outcome::Response(self.deliver(&query, cached));
+            return Outcome::Response(self.deliver(&query, cached, began));
         }
         self.state.refused.fetch_add(1, Relaxed);
         let response = Response::new(&query);
-        Outcome::Response(match &self.upstream {
+        let result = match &self.upstream {
             // The client is to try its search domains.
-            _ if is_host_name(&query) => response.finish(ResponseCode::NXDomain),
-            Upstream::Nothing => response.fail(INTERNAL),
+            _ if is_host_name(&query) => LookupResult::NotFound,
+            Upstream::Nothing => LookupResult::Denied,
+            _ => LookupResult::Error,
+        };
+        self.record(&query, result, began);
+        Outcome::Response(match result {
+            LookupResult::NotFound => response.finish(ResponseCode::NXDomain),
+            LookupResult::Denied => response.fail(INTERNAL),
             _ => response.fail(NO_RESOLVER),
         })
     }
 
     async fn forward(&self, query: &Query) -> Vec<u8> {
+        let began = Instant::now();
         if let Some(forwarder) = self.forwarder()
             && let Some(response) = forwarder.ask(query, &self.permits).await
         {
-            return self.deliver(query, response);
+            return self.deliver(query, response, began);
         }
+        self.record(query, LookupResult::Error, began);
         Response::new(query).fail(NO_RESPONSE)
+    }
+}
+
+fn result_of(response: &[u8]) -> LookupResult {
+    match relayed::header(response).map(|header| header.response_code) {
+        Some(ResponseCode::NoError) => LookupResult::Found,
+        Some(ResponseCode::NXDomain) => LookupResult::NotFound,
+        _ => LookupResult::Error,
     }
 }
 

@@ -2,9 +2,10 @@
 use crate::change::TableChange;
 use crate::protocol::{MAX_FRAME, NetStatus, NetTable, PeerReport, Reply, Request};
 use shoal_common::boxed;
+use shoal_dns::{NameLookups, ServiceLookups};
 use shoal_processes::{Channel, Process, descriptors};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io,
     os::fd::{AsFd as _, OwnedFd},
     path::Path,
@@ -133,6 +134,27 @@ impl NetClient {
     pub async fn status(&mut self) -> Result<NetStatus, NetClientError> {
         match self.ask(Request::Status).await? {
             Reply::Status(status) => Ok(*status),
+            _ => Err(NetClientError::Protocol),
+        }
+    }
+
+    /// The totals of DNS lookups, by calling service.
+    #[boxed]
+    pub async fn lookups(&mut self) -> Result<BTreeMap<String, ServiceLookups>, NetClientError> {
+        match self.ask(Request::Lookups).await? {
+            Reply::Lookups(lookups) => Ok(lookups),
+            _ => Err(NetClientError::Protocol),
+        }
+    }
+
+    /// The names that each of these tasks has looked up since the last call.
+    #[boxed]
+    pub async fn take_names(
+        &mut self,
+        tasks: BTreeSet<String>,
+    ) -> Result<BTreeMap<String, NameLookups>, NetClientError> {
+        match self.ask(Request::TakeNames(tasks)).await? {
+            Reply::Names(names) => Ok(names),
             _ => Err(NetClientError::Protocol),
         }
     }

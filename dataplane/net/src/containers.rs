@@ -256,6 +256,9 @@ fn server_of(
 ) -> Result<NameServer, ServeError> {
     let mut server = NameServer::new(Arc::clone(names), endpoint.networks.clone())
         .of_task(endpoint.task.clone());
+    if !endpoint.service.is_empty() {
+        server = server.recording_for(&endpoint.service);
+    }
     if !endpoint.outbound {
         server = server.without_forwarding();
     }

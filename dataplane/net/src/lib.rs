@@ -32,5 +32,5 @@ pub use engine::EngineChoice;
 pub use process::{NetArguments, NetError, run};
 pub use protocol::{NetEndpoint, NetPeer, NetStatus, NetTable, PeerPaths, PeerReport};
 pub use resolvers::host_resolvers;
-pub use shoal_dns::DomainResolver;
+pub use shoal_dns::{DomainResolver, LOOKUP_BOUNDS, LookupCounts, ServiceLookups};
 pub use shoal_overlay::{DropReason, Offload};

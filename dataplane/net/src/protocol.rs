@@ -2,7 +2,7 @@
 use crate::change::TableChange;
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
-use shoal_dns::{NameTable, PublicZone, RefusedName, ServicePolicy};
+use shoal_dns::{NameLookups, NameTable, PublicZone, RefusedName, ServiceLookups, ServicePolicy};
 use shoal_overlay::EngineState;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -78,6 +78,9 @@ pub struct PeerPaths {
 pub struct NetEndpoint {
     /// Task.
     pub task: String,
+    /// Name of its service or standalone container, for metrics. Empty: unknown.
+    #[serde(default)]
+    pub service: String,
     /// Path at which the namespace is mounted.
     pub netns: PathBuf,
     /// Cookie of the namespace. A container that is started again has another namespace at the same
@@ -219,6 +222,10 @@ pub(crate) enum Request {
     HandOver,
     /// Passes a connection from the control port. Its descriptor follows the reply.
     AdoptStream,
+    /// Asks for the totals of DNS lookups.
+    Lookups,
+    /// Asks for the names that these tasks have looked up since the last such request.
+    TakeNames(BTreeSet<String>),
     /// See [`shoal_processes::log::remote`].
     LogFilter(Option<String>),
     Stop,
@@ -233,6 +240,8 @@ pub(crate) enum Reply {
     UnresponsivePeers(BTreeSet<String>),
     #[serde(rename = "Estate")]
     HandOver(Box<HandoverReply>),
+    Lookups(BTreeMap<String, ServiceLookups>),
+    Names(BTreeMap<String, NameLookups>),
     LogFilter(String),
     Refused(String),
 }

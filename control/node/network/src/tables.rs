@@ -457,6 +457,12 @@ pub(crate) fn net_table(
     let ingress = table.networks.iter().find(|n| n.ingress).map(|n| n.id.as_str());
     let mut names = name_table(table);
     let mut scopes = add_scopes(&mut names, table, local);
+    let mut service_names = BTreeMap::new();
+    for service in &table.services {
+        for task in service.tasks.iter().filter(|task| local.contains_key(&task.id)) {
+            service_names.insert(&task.id, service.name.clone());
+        }
+    }
     let endpoints = local.iter().map(|(task, endpoint)| {
         let scopes = scopes.remove(task.as_str()).unwrap_or_default();
         let networks = endpoint.all_addresses().into_iter().map(|at| at.network_id);
@@ -466,6 +472,7 @@ pub(crate) fn net_table(
         let by_child = endpoint.children().iter().any(|child| !child.network.internal);
         NetEndpoint {
             task: task.clone(),
+            service: service_names.remove(task).unwrap_or_default(),
             netns: endpoint.netns.clone(),
             netns_cookie: endpoint.netns_cookie,
             networks: own.into_iter().chain(scopes).chain(networks).collect(),

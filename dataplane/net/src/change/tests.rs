@@ -17,6 +17,7 @@ fn peer(number: u16, tasks: u16) -> NetPeer {
 fn table(peers: Vec<NetPeer>, tasks: &[&str]) -> NetTable {
     let endpoint = |task: &&str| NetEndpoint {
         task: (*task).to_owned(),
+        service: "web".to_owned(),
         netns: "/run/netns".into(),
         netns_cookie: 1,
         networks: vec![],

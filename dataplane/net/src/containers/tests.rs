@@ -31,6 +31,7 @@ impl Container {
     fn on(&self, networks: &[&str]) -> NetEndpoint {
         NetEndpoint {
             task: TASK.into(),
+            service: "web".to_owned(),
             netns: Path::new("/var/run/netns").join(&self.0),
             netns_cookie: 1,
             networks: networks.iter().map(|id| (*id).to_owned()).collect(),

@@ -43,6 +43,12 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                 applied(&mut sent, result)
             }
             Ok(Request::Status) => (Reply::Status(Box::new(process.status().await)), false),
+            Ok(Request::Lookups) => (Reply::Lookups(process.names.lookups().by_service()), false),
+            Ok(Request::TakeNames(tasks)) => {
+                let lookups = process.names.lookups();
+                let names = tasks.iter().map(|task| (task.clone(), lookups.take_names(task)));
+                (Reply::Names(names.collect()), false)
+            }
             Ok(Request::Ping) => (Reply::Done, false),
             Ok(Request::UnresponsivePeers(known)) => {
                 (Reply::UnresponsivePeers(process.changed_unresponsive(&known).await), false)
