@@ -5,6 +5,7 @@ fn main() {
     find("SHOAL_BPF_OBJECT", "shoal.bpf.o");
     find("SHOAL_XDP_OBJECT", "xdp.bpf.o");
     find("SHOAL_WORKERS_OBJECT", "workers.bpf.o");
+    find("SHOAL_CALLS_OBJECT", "calls.bpf.o");
     find("SHOAL_LANE_OBJECT", "lane.bpf.o");
     find("SHOAL_NAMES_OBJECT", "names.bpf.o");
 }

@@ -18,7 +18,7 @@ use std::{
 /// Directory of the built objects in the sources.
 pub(crate) const BUILT: &str = "ebpf/objects/built";
 /// Objects that Shoal loads. `baseline` is only for benchmarks and stays in the target directory.
-pub(crate) const SHIPPED: [&str; 5] = ["shoal", "xdp", "workers", "names", "lane"];
+pub(crate) const SHIPPED: [&str; 6] = ["shoal", "xdp", "workers", "names", "lane", "calls"];
 /// File descriptor by which the compiler reaches the clone. Another number may give other code.
 const ROOT_DESCRIPTOR: u8 = 6;
 /// The section with the types.

@@ -29,7 +29,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 use tracing::{debug, info};
 
@@ -526,6 +526,11 @@ impl Lb {
     /// The reader of events; `None` once taken.
     pub fn take_events(&mut self) -> Option<Events> {
         self.events.take()
+    }
+
+    /// The cgroup that the socket programs are attached to.
+    pub fn cgroup(&self) -> &Path {
+        &self.cgroup
     }
 
     /// Reads all counters.

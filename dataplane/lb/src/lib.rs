@@ -18,6 +18,7 @@ mod attempts;
 mod batch;
 mod bpffs;
 mod callers;
+mod calls;
 mod clients;
 mod contents;
 mod counters;
@@ -63,6 +64,7 @@ mod xdp;
 
 pub use answers::{AnswerMaps, AnsweredName};
 pub use arrival::host_admits;
+pub use calls::{CallCounter, ConnectionCounts, CountedConnections};
 pub use clients::{BanMap, ClientLists, ClientRules};
 pub use contents::{Contents, Prefix, contents};
 pub use counters::Counters;

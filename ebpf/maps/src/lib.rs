@@ -13,6 +13,7 @@
 //! Every type is `repr(C)` with explicit padding that must be zero: map keys are compared bytewise.
 #![cfg_attr(not(feature = "user"), no_std)]
 
+mod calls;
 mod choice;
 mod client_port;
 mod clients;
@@ -39,6 +40,7 @@ mod tcp;
 mod workers;
 mod xdp;
 
+pub use calls::{CallKey, CallStats, MAX_CALL_DESTINATIONS, MAX_CALL_WATCHES};
 pub use choice::{
     Affinity, AffinityKey, Algorithm, Choice, MAX_AFFINITIES, MAX_ROUND_ROBIN, MAX_SUBSETS,
     RoundRobinKey, SUBSET_RANGE, SlotKey, Subset,
@@ -377,6 +379,8 @@ mod pod {
         CallerKey,
         Caller,
         CachedCaller,
+        CallKey,
+        CallStats,
         AffinityKey,
         Affinity,
         RoundRobinKey,

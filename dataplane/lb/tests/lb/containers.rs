@@ -1,4 +1,5 @@
 //! Real containers' network namespaces and veths with the programs between them.
+mod calls;
 mod growth;
 
 use crate::bench::{Bench, bench_each};
