@@ -1,4 +1,4 @@
-//! Judges the steps of updates by the attempts that the proxies report (`docs/design/orchestration.md`).
+//! Judges the steps of updates by the proxies' attempts and the tasks' own calls (`docs/design/orchestration.md`).
 //!
 //! ```text
 //! update begins ─▶ opened ─▶ the updater replaces slots ─▶ step ─┬─ no worse ────────────────┬─▶ next step
@@ -7,6 +7,7 @@
 //! ```
 //! The judge writes only a service's [`Verification`] and its update's message. All counts are in its memory: a
 //! new leader begins the present step again.
+mod calls;
 mod evidence;
 mod figures;
 mod history;
@@ -14,9 +15,10 @@ mod history;
 mod tests;
 mod trial;
 
+use calls::CallLog;
 use history::History;
 use shoal_model::{
-    Change, Node, Object, Service, State, Task, Timestamp, UpdateState, Verification,
+    CallReport, Change, Node, Object, Service, State, Task, Timestamp, UpdateState, Verification,
 };
 use shoal_routes::{Tally, Traffic};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -34,6 +36,7 @@ pub struct Judge {
     histories: BTreeMap<String, History>,
     /// By the ids of the services on probation.
     trials: BTreeMap<String, Trial>,
+    calls: CallLog,
 }
 
 impl Judge {
@@ -65,10 +68,26 @@ impl Judge {
         }
     }
 
+    /// Counts a node's report of its tasks' calls.
+    pub fn handle_calls(&mut self, state: &State, report: &CallReport, now: Timestamp) {
+        for (task, calls) in report {
+            let Some(task) = state.tasks.get(task) else { continue };
+            let Some(service) = state.services.get(&task.service_id) else { continue };
+            let accepted = self.calls.add(task, calls, now);
+            let trial = self.trials.get_mut(&service.id).filter(|trial| trial.is_about(service));
+            if let Some(trial) = trial
+                && task.spec_version == service.spec_version
+            {
+                trial.add_calls(service, task, &accepted, now);
+            }
+        }
+    }
+
     /// The services whose verification has changed. A change that the state refuses comes again.
     pub fn poll_changes(&mut self, state: &State, now: Timestamp) -> Vec<Change> {
         self.histories.retain(|id, _| state.services.get(id).is_some());
         self.trials.retain(|id, trial| state.services.get(id).is_some_and(|s| trial.is_about(s)));
+        self.calls.follow(state, now);
         let on_probation = state.services.values().filter(|service| service.is_on_probation());
         let changed = on_probation.filter_map(|service| self.judge(state, service, now));
         let changes = changed.map(|service| Change::Put(Object::Service(Arc::new(service))));
@@ -85,7 +104,7 @@ impl Judge {
         let trial = trial.or_insert_with(|| Trial::new(service, history, now));
         let mut next = service.verification().cloned().unwrap_or_default();
         next.version = service.spec_version;
-        let outcome = trial.follow(state, service, history, now);
+        let outcome = trial.follow(state, service, history, &self.calls, now);
         let step = next.passed + next.undecided + 1;
         let progress = match outcome {
             _ if service.verification().is_none() => String::new(),
@@ -98,7 +117,7 @@ impl Judge {
         let mut message = format!("update in progress{progress}");
         let status = service.update_status.as_ref()?;
         if !progress.is_empty() {
-            next.figures = trial.figures(outcome, history);
+            next.figures = trial.figures(service, outcome, history);
             let note = crate::orchestrator::room::note_in(&status.message);
             message = format!("{message}: {}{note}", next.figures);
             match outcome {

@@ -45,6 +45,7 @@ mod node_health;
 mod objects;
 mod oom_kills;
 mod options;
+mod outgoing;
 mod overlay;
 pub mod pointers;
 mod port_addresses;
@@ -131,6 +132,7 @@ pub use options::{
     PortName, STACK_NETWORKS_OPTION, ServiceOptions, Transport, has_egress_policy, node_options,
     option_labels, own_resolvers, stack_in,
 };
+pub use outgoing::{CallCounts, CallReport, CallTarget, MAX_CALL_TARGETS, OutgoingCalls};
 pub use overlay::{Overlay, OverlayPeer};
 pub use port_addresses::{
     BoundPorts, MeshPorts, PUBLISH_ADDRESSES_LABEL, PortAddressError, PortAddresses,

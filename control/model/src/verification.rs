@@ -1,7 +1,6 @@
 //! Updates that go on only while the new tasks answer no worse than the old: their labels, and what is stored.
 use crate::{
     MadeBy, Mode, Service, Task, Timestamp, UpdateState, docker,
-    http::HTTP_HOST_LABEL,
     options::{CANARY_OF, HTTP_PORTS_LABEL, seconds},
 };
 use serde::{Deserialize, Serialize};
@@ -56,16 +55,7 @@ impl Tolerance {
         if Mode::of(spec).is_job() {
             return Err(format!("label {VERIFY_LABEL}: a job is not updated in steps"));
         }
-        let is_proxied = |label: &str| {
-            [HTTP_PORTS_LABEL, CANARY_OF].contains(&label) || shoal_labels::asks_for_route(label)
-        };
-        match labels().any(|(label, _)| is_proxied(label)) {
-            true => Ok(Some(tolerance)),
-            false => Err(format!(
-                "label {VERIFY_LABEL}: no proxy sees this service's requests; give it \
-                 {HTTP_PORTS_LABEL}, {HTTP_HOST_LABEL} or a router by Traefik's labels"
-            )),
-        }
+        Ok(Some(tolerance))
     }
 
     fn set(&mut self, label: &str, value: &str) -> Result<(), String> {
@@ -136,6 +126,14 @@ impl Service {
         is_wanted(&self.spec) && !self.mode().is_job()
     }
 
+    /// Whether a proxy sees its requests. Otherwise only its own calls can verify an update.
+    pub fn has_proxied_requests(&self) -> bool {
+        self.spec.labels.iter().flatten().any(|(label, _)| {
+            [HTTP_PORTS_LABEL, CANARY_OF].contains(&label.as_str())
+                || shoal_labels::asks_for_route(label)
+        })
+    }
+
     /// What has been decided about its last update.
     pub fn verification(&self) -> Option<&Verification> {
         self.update_status.as_ref()?.verification.as_ref()
@@ -198,6 +196,10 @@ mod tests {
             assert!(text.unwrap_err().starts_with(&format!("label {}: ", wrong.0)), "{wrong:?}");
         }
         assert!(read(&[(WAIT, "5s")]).unwrap_err().contains("has no effect without"));
-        assert!(read(&[(VERIFY_LABEL, "true")]).unwrap_err().contains("no proxy sees"));
+    }
+
+    #[test]
+    fn a_service_without_http_can_be_verified() {
+        assert_eq!(read(&[(VERIFY_LABEL, "true")]), Ok(Some(Tolerance::default())));
     }
 }

@@ -1,6 +1,8 @@
 //! Verified updates, with real proxies and servers under load.
 
-use shoal_tests::{BAD_RELEASE, Cluster, Outcome, Shop, WEB_IMAGE, web_image};
+mod workers;
+
+use shoal_tests::{BAD_RELEASE, Cluster, Outcome, Shop, web_image};
 
 #[test]
 fn a_good_release_passes_and_a_bad_one_is_rolled_back_with_its_figures() {
@@ -9,8 +11,6 @@ fn a_good_release_passes_and_a_bad_one_is_rolled_back_with_its_figures() {
     let node = cluster.node(0);
     let shoal = |line: &str| node.shoal(&line.split(' ').collect::<Vec<_>>()).unwrap();
     let docker = |line: &str| node.docker(&line.split(' ').collect::<Vec<_>>()).unwrap();
-    let refused = shoal(&format!("service create -d --label shoal.update.verify=true {WEB_IMAGE}"));
-    assert!(!refused.status.success() && refused.stderr.contains("no proxy sees"), "{refused:?}");
 
     let options = "--update-failure-action rollback --update-monitor 2s --rollback-monitor 1s";
     let shop = Shop::open(&cluster, "shop", 3, options).unwrap();

@@ -100,8 +100,10 @@ pub(crate) fn deploy(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes callers prefer near tasks. The stack file lacks this label, which earlier versions do not know.
+/// Makes callers prefer near tasks, and has their calls counted. The stack file lacks these labels,
+/// which earlier versions reject.
 pub(crate) fn prefer_near(world: &World) -> anyhow::Result<()> {
+    world.insist("service update -d --label-add shoal.update.verify=true shop_caller")?;
     world.insist("service update -d --label-add shoal.lb.prefer=near shop_web").map(drop)
 }
 

@@ -1,5 +1,6 @@
 //! The figures of a step, as users read them. What matters most comes first, since tables cut the text.
 use super::evidence::QUANTILES;
+use shoal_model::{CallCounts, CallTarget};
 use shoal_routes::Tally;
 
 pub(super) fn errors(new: &Tally, old: &Tally) -> String {
@@ -48,4 +49,40 @@ fn times(tally: &Tally) -> [String; 2] {
         let ms = tally.quantile(share).unwrap_or_default().as_secs_f64() * 1e3;
         format!("{ms:.*} ms", usize::from(ms < 10.0))
     })
+}
+
+pub(super) fn calls(new: CallCounts, old: CallCounts) -> String {
+    if new.total() == 0 {
+        return "no lookup or connection of a new task was seen".to_owned();
+    }
+    format!(
+        "{} of {} lookups and connections failed, against {} of {} at the old tasks",
+        new.unsuccessful(),
+        new.total(),
+        old.unsuccessful(),
+        old.total()
+    )
+}
+
+/// Why the calls to a target fail. A container chooses the names, so they are escaped.
+pub(super) fn cause(target: &CallTarget, new: CallCounts, old: CallCounts) -> String {
+    let subject = match target {
+        CallTarget::Name(name) => format!("`{}`", name.escape_default()),
+        CallTarget::Service { name, port } => format!("`{}:{port}`", name.escape_default()),
+        CallTarget::Address(address) => format!("`{address}`"),
+        CallTarget::Internet { port } => format!("port {port} on the internet"),
+    };
+    let is_denied = new.denied >= new.failed;
+    let action = match target {
+        CallTarget::Name(_) if is_denied => format!("look up {subject}, which a policy forbids"),
+        CallTarget::Name(_) => format!("look up {subject}, which does not exist"),
+        _ if is_denied => format!("connect to {subject}, which a policy forbids"),
+        _ => format!("cannot connect to {subject}"),
+    };
+    let before = match old.total() {
+        0 => "the old tasks made none".to_owned(),
+        total => format!("against {} of {total} at the old tasks", old.unsuccessful()),
+    };
+    let failed = new.unsuccessful();
+    format!("the new tasks {action} ({failed} of {} attempts failed, {before})", new.total())
 }

@@ -1,12 +1,13 @@
 //! One update under judgement: its periods, its evidence, and the end of each step.
 use super::{
+    calls::{CallLog, CallOutcome, CallTrial, PERSISTENCE},
     evidence::{Evidence, Reference, is_burst},
     figures,
     history::{History, PERIOD, PERIOD_ATTEMPTS},
     is_reachable,
 };
 use crate::orchestrator::monitor;
-use shoal_model::{Service, State, Task, TaskState, Timestamp, Tolerance};
+use shoal_model::{OutgoingCalls, Service, State, Task, TaskState, Timestamp, Tolerance};
 use shoal_routes::Tally;
 use std::{collections::BTreeMap, mem};
 
@@ -21,6 +22,8 @@ const REFUSALS: u64 = 5;
 const UNEJECTED_ERRORS: u64 = 20;
 /// A step that raises doubt may take this many times its wait, since the proxies give a bad task few requests.
 const EXTENSION: u32 = 4;
+/// The same for failing calls, which a task may repeat only every few seconds.
+const CALL_EXTENSION: u32 = 2;
 
 /// How a step stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +44,7 @@ pub(super) enum Charge {
     Rejections(Group),
     Slowness(Group),
     Refusals(u64),
+    Calls,
 }
 
 /// New tasks that are judged together. Those of a step would be lost among all, and all have more attempts.
@@ -118,13 +122,15 @@ pub(super) struct Trial {
     all: Case,
     /// Failed connections of new tasks since their last answers, by their ids.
     refusals: BTreeMap<String, u64>,
+    calls: CallTrial,
+    call_outcome: CallOutcome,
 }
 
 fn update_of(service: &Service) -> (u64, Option<Timestamp>) {
     (service.spec_version, service.update_status.as_ref().map(|status| status.began))
 }
 
-fn serves(state: &State, task: &Task) -> bool {
+pub(super) fn serves(state: &State, task: &Task) -> bool {
     task.desired == TaskState::Running
         && task.status.state == TaskState::Running
         && is_reachable(state, task)
@@ -154,6 +160,8 @@ impl Trial {
             step: Case::default(),
             all: Case::default(),
             refusals: BTreeMap::new(),
+            calls: CallTrial::default(),
+            call_outcome: CallOutcome::NoWorse,
         }
     }
 
@@ -182,11 +190,29 @@ impl Trial {
         }
     }
 
+    /// Counts the calls of a new task.
+    pub(super) fn add_calls(
+        &mut self,
+        service: &Service,
+        task: &Task,
+        calls: &[&OutgoingCalls],
+        now: Timestamp,
+    ) {
+        let tolerance = Tolerance::of(&service.spec).ok().flatten().unwrap_or_default();
+        for calls in calls {
+            self.calls.add(task, calls, tolerance.errors, now);
+        }
+        if !calls.is_empty() && !service.has_proxied_requests() {
+            self.last_request = now;
+        }
+    }
+
     pub(super) fn follow(
         &mut self,
         state: &State,
         service: &Service,
         history: &mut History,
+        call_log: &CallLog,
         now: Timestamp,
     ) -> Outcome {
         let tolerance = Tolerance::of(&service.spec).ok().flatten().unwrap_or_default();
@@ -209,6 +235,12 @@ impl Trial {
             let is_warming = lasted.is_none_or(|lasted| lasted < longest / 2);
             self.end_period(history, tolerance, is_warming, now);
         }
+        self.calls.follow(state, service, call_log);
+        let has_waited = lasted.is_some_and(|lasted| lasted >= longest);
+        self.call_outcome = self.calls.outcome(state, call_log, has_waited, now);
+        if let CallOutcome::Worse(_) = self.call_outcome {
+            return Outcome::Worse(Charge::Calls);
+        }
         if let Some(group) = self.proven(Evidence::proves_errors) {
             return Outcome::Worse(Charge::Errors(group));
         }
@@ -218,9 +250,17 @@ impl Trial {
         let Some(lasted) = lasted else { return Outcome::Waiting };
         let refusals = self.refusals.values().copied().max().unwrap_or(0);
         let past = history.sum();
-        if lasted < shortest {
+        let calls_fail = self.call_outcome == CallOutcome::InDoubt;
+        let has_proof = if service.has_proxied_requests() {
+            refusals < REFUSALS && self.is_no_worse(&past)
+        } else {
+            !calls_fail
+                && lasted >= PERSISTENCE.min(longest)
+                && call_log.step_has_connected(state, service)
+        };
+        if lasted < shortest || calls_fail && lasted < longest * CALL_EXTENSION {
             Outcome::Open
-        } else if refusals < REFUSALS && self.is_no_worse(&past) {
+        } else if has_proof {
             Outcome::Passed
         } else if lasted < longest && now.since(self.last_request) < longest {
             Outcome::Open
@@ -235,7 +275,10 @@ impl Trial {
         }
     }
 
-    pub(super) fn figures(&self, outcome: Outcome, history: &History) -> String {
+    pub(super) fn figures(&self, service: &Service, outcome: Outcome, history: &History) -> String {
+        if let CallOutcome::Worse(cause) = &self.call_outcome {
+            return cause.clone();
+        }
         let attempts = |group| match group {
             Group::Step => &self.step.attempts,
             Group::All => &self.all.attempts,
@@ -246,6 +289,7 @@ impl Trial {
             Outcome::Worse(Charge::Rejections(group)) => figures::rejections(attempts(group), &old),
             Outcome::Worse(Charge::Slowness(group)) => figures::slowness(attempts(group), &old),
             Outcome::Worse(Charge::Refusals(count)) => figures::refusals(count),
+            _ if !service.has_proxied_requests() => self.calls.figures(),
             _ => figures::both(&self.all.attempts, &old),
         }
     }

@@ -6,7 +6,7 @@ use futures_util::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use prost::Message as _;
 use serde::Deserialize;
-use shoal_model::State;
+use shoal_model::{CallReport, State};
 use shoal_routes::{OUTSIDE_CALLER, ServiceTraffic, Tally, Traffic};
 use shoal_rpc::{MAX_TRAFFIC_REPORT, TrafficReport};
 use shoal_store::Store;
@@ -48,6 +48,8 @@ pub(crate) struct NodeTraffic {
     pub(crate) traffic: Traffic,
     /// Thousandths of a CPU that its own tasks have used in the last seconds, by their ids.
     pub(crate) cpu: BTreeMap<String, u64>,
+    /// The lookups and connections of its own tasks.
+    pub(crate) calls: CallReport,
 }
 
 /// The reports of one term.
@@ -122,7 +124,7 @@ impl Reports {
                 let report = decoded(node, report)?;
                 let known = store.read(|state| known(state, report));
                 let known = known.ok_or_else(|| shoal_identity::unknown_node(node))?;
-                if known.traffic.has_counts() || !known.cpu.is_empty() {
+                if known.traffic.has_counts() || !known.cpu.is_empty() || !known.calls.is_empty() {
                     // There may be no reader.
                     let _ = self.readers.send(Arc::new(known));
                 }
@@ -171,7 +173,13 @@ fn decoded(node: &str, report: TrafficReport) -> Result<NodeTraffic, Status> {
         })?,
     };
     let traffic = Traffic { micros: micros.min(MAX_MICROS), services, routes, spans: Vec::new() };
-    Ok(NodeTraffic { node: node.to_owned(), traffic, cpu: report.cpu.into_iter().collect() })
+    let calls = match report.calls.as_slice() {
+        [] => CallReport::new(),
+        json => serde_json::from_slice(json).map_err(|e| {
+            Status::invalid_argument(format!("cannot read the report of the tasks' calls: {e}"))
+        })?,
+    };
+    Ok(NodeTraffic { node: node.to_owned(), traffic, calls, cpu: report.cpu.into_iter().collect() })
 }
 
 /// What the state knows of a report. `None` if the node was removed.
@@ -194,10 +202,14 @@ fn known(state: &State, mut report: NodeTraffic) -> Option<NodeTraffic> {
         }
         true
     });
+    let is_own = |task: &str| {
+        state.tasks.get(task).is_some_and(|task| task.node_id.as_ref() == Some(&node.id))
+    };
     report.cpu.retain(|task, used| {
         *used = MAX_MILLICORES.min(*used);
-        state.tasks.get(task).is_some_and(|task| task.node_id.as_ref() == Some(&node.id))
+        is_own(task)
     });
+    report.calls.retain(|task, _| is_own(task));
     Some(report)
 }
 

@@ -438,6 +438,14 @@ impl Agent {
         self.context.plane.traffic()
     }
 
+    /// The DNS lookups of this node's containers, by calling service.
+    pub fn lookups(
+        &self,
+    ) -> impl Future<Output = Result<BTreeMap<String, shoal_net::ServiceLookups>>> + use<> {
+        let plane = Arc::clone(&self.context.plane);
+        async move { plane.lookups().await }
+    }
+
     /// State of the overlay and of DNS.
     pub fn net_status(&self) -> NetStatus {
         self.context.plane.net_status()

@@ -1,5 +1,7 @@
-//! Sends the leader what this node's proxies count, and the CPU use of tasks that are scaled by it. All of
+//! Sends the leader what this node's proxies count, and some tasks' CPU use and calls. All of
 //! it runs within the session's tokio task. What happens without a session is not reported.
+mod calls;
+
 use crate::{bans::is_of_earlier_version, container::task_of, runner::RunnerContext};
 use prost::Message as _;
 use shoal_common::tick;
@@ -41,6 +43,7 @@ pub(crate) async fn report(
             ended = leader.report_traffic(ReceiverStream::new(queued)) => ended.map(drop),
             _ = pass_requests(&context, &reports) => Ok(()),
             _ = admit_gaps(&context, &reports) => Ok(()),
+            _ = calls::report(&context, assignments.clone(), &reports) => Ok(()),
             _ = measure_cpu(&context, &mut assignments, &reports) => Ok(()),
         };
         match ended {

@@ -5,6 +5,7 @@
 //! checks the `shoal net` process once a second. If it is cancelled, there are no more changes, but
 //! traffic continues.
 mod arriving;
+mod calls;
 mod children;
 mod clients;
 mod drains;
@@ -33,6 +34,7 @@ mod veths;
 mod witness;
 
 pub use arriving::ArrivingAddress;
+pub use calls::CallObserver;
 pub(crate) use children::{remove_parents, update_parents};
 pub use drains::{CallerNode, Ends};
 pub use edge::{EdgeConfig, HostFirewall};

@@ -398,6 +398,9 @@ pub struct TrafficReport {
     /// a proxy is down, or reports were dropped; repeated every second
     #[prost(bool, tag = "3")]
     pub incomplete: bool,
+    /// JSON, model::CallReport; may be empty
+    #[prost(bytes = "vec", tag = "4")]
+    pub calls: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrafficAck {}

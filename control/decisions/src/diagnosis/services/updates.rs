@@ -51,8 +51,8 @@ impl Case<'_> {
             (Severity::Warning, what, format!("to roll back: `shoal service rollback {name}`"))
         } else if status.completed.is_some() && verdict.passed == 0 && verdict.undecided > 0 {
             let remedy = concat!(
-                "each step needs requests through a proxy: send some during an update, or \
-                          raise ",
+                "each step needs requests through a proxy, or a worker's connection: cause some \
+                 during an update, or raise ",
                 name!(VERIFY_WAIT)
             );
             (Severity::Notice, format!("the update was not verified: {figures}"), remedy.to_owned())

@@ -23,6 +23,7 @@ pub(crate) async fn run((store, reports): (Store, Arc<Reports>), stop: Cancellat
             // A lost report takes attempts from the old tasks and the new alike.
             report = reports.recv() => if let Ok(report) = report {
                 store.read(|state| judge.handle_traffic(state, &report.traffic, uptime.now()));
+                store.read(|state| judge.handle_calls(state, &report.calls, uptime.now()));
                 is_due = true;
             },
             _ = ticks.tick(), if is_due => {

@@ -27,7 +27,7 @@ async fn cluster() -> (TempDir, Store) {
 
 fn report(traffic: impl ToString) -> Result<TrafficReport, Status> {
     let cpu = [("t".to_owned(), u64::MAX), ("gone".to_owned(), 1)].into();
-    Ok(TrafficReport { traffic: traffic.to_string().into_bytes(), cpu, incomplete: false })
+    Ok(TrafficReport { traffic: traffic.to_string().into_bytes(), cpu, ..Default::default() })
 }
 
 #[tokio::test]

@@ -1,9 +1,12 @@
 //! The open connections of this node's containers, by caller and service. Flows show only how a
-//! connection begins, and a database's clients keep theirs for days. Pure.
+//! connection begins, and a database's clients keep theirs for days.
 use super::{Names, OutsideNames};
 use serde::Serialize;
-use shoal_links::Established;
-use std::collections::{BTreeMap, BTreeSet};
+use shoal_links::{Established, NetNs, established, listeners};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 /// Most rows. Connections that would need another one are not counted.
 const MAX_ROWS: usize = 2_000;
@@ -34,7 +37,16 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    fn outgoing(&self) -> impl Iterator<Item = &Established> {
+    /// Reads the sockets of a network namespace. `None` if its container has ended.
+    pub(crate) fn read(netns: &Path) -> Option<Sockets> {
+        let read = || {
+            let listening = listeners().ok()?.iter().map(|one| one.at.port()).collect();
+            Some(Sockets { listening, connected: established().ok()? })
+        };
+        NetNs::open(netns).ok()?.run_in(read).ok()?
+    }
+
+    pub(crate) fn outgoing(&self) -> impl Iterator<Item = &Established> {
         self.connected.iter().filter(|one| {
             let (own, other) = (one.local.port(), one.peer.port());
             // A server that is stopping has connections, and no listener any more.

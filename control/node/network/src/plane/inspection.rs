@@ -7,7 +7,7 @@ use crate::inspect::{
 use anyhow::{Context, Result, bail};
 use shoal_common::boxed;
 use shoal_lb::{Counters, FlowUsage, PortShares, id, model::Route};
-use shoal_links::{NetNs, established, listeners, route_to};
+use shoal_links::route_to;
 use shoal_model::{Balancer, ControlError, ErrorKind, FlowTrace, Timestamp, TraceRequest};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -148,12 +148,7 @@ impl Plane {
         let names = Names::new(&desired.named_table(), &desired.node, &desired.local, hostname);
         let paths = BTreeSet::from_iter(desired.local.values().map(|one| one.netns.clone()));
         drop(desired);
-        let read = || {
-            let listening = listeners().ok()?.iter().map(|one| one.at.port()).collect();
-            Some(Sockets { listening, connected: established().ok()? })
-        };
-        let containers =
-            paths.iter().filter_map(|path| NetNs::open(path).ok()?.run_in(read).ok()?);
+        let containers = paths.iter().filter_map(|path| Sockets::read(path));
         open_connections(&names, &self.outside_names(), containers)
     }
 
