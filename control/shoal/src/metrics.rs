@@ -5,6 +5,7 @@ mod build;
 mod cluster;
 mod findings;
 mod histogram;
+mod lookups;
 mod node;
 #[cfg(test)]
 mod page;

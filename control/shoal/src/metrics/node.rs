@@ -2,12 +2,17 @@
 use super::{
     Families, Written,
     balancer::{backends, connection_table, load_balancer, service_status},
+    lookups::of_lookups,
 };
 use prometheus::Registry;
 use shoal_agent::Agent;
 use shoal_model::TaskState;
 use shoal_net::NetStatus;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
+use tokio::{runtime::Handle, task::block_in_place, time::timeout};
+
+/// If the `shoal net` process hangs, a scrape still gets the other metrics.
+const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) fn of_agent(
     registry: &Registry,
@@ -23,7 +28,9 @@ pub(super) fn of_agent(
     connection_table(&families, &flows)?;
     service_status(&families, written, &agent.backend_counts(&counters, &flows))?;
     of_plain(&families, &agent.plain_paths())?;
-    of_net(&families, &agent.net_status())
+    of_net(&families, &agent.net_status())?;
+    let lookups = async { timeout(LOOKUPS_TIMEOUT, agent.lookups()).await };
+    of_lookups(&families, &block_in_place(|| Handle::current().block_on(lookups))??)
 }
 
 pub(super) fn tasks(

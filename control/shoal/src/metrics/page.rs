@@ -5,6 +5,7 @@ use super::{
     build::of_build,
     cluster::{certificates, sizes},
     findings::of_status,
+    lookups::of_lookups,
     node::{of_net, of_plain, tasks},
     requests::{of_pairs, of_spans},
     usage::of_tasks,
@@ -302,6 +303,7 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     service_status(families, &mut Default::default(), &Default::default())?;
     of_plain(families, &[])?;
     of_net(families, &Default::default())?;
+    of_lookups(families, &Default::default())?;
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;
     certificates(families, Vec::new())?;
     super::cluster::protections(families, Default::default())?;
