@@ -5,7 +5,9 @@ use shoal_model::{
     bugs::{Bug, with},
 };
 use shoal_simulator::{
-    Stats, parse_seed, release::good_release, report, saved_seeds, simulate, simulate_many,
+    Stats, parse_seed,
+    release::{good_release, worker_release},
+    report, saved_seeds, simulate, simulate_many,
 };
 use std::{process::ExitCode, thread, time::Instant};
 
@@ -33,6 +35,9 @@ struct Arguments {
     /// Verify so many good releases, and print those that were stopped or not verified
     #[arg(long, value_name = "N", conflicts_with_all = ["hours", "seeds", "saved", "events", "bug"])]
     releases: Option<u64>,
+    /// Verify releases of workers by their own calls instead
+    #[arg(long, requires = "releases")]
+    workers: bool,
     /// Simulations at a time
     #[arg(long, value_name = "N", default_value_t = 2)]
     threads: usize,
@@ -44,7 +49,7 @@ struct Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Some(count) = arguments.releases {
-        return releases(arguments.seed.unwrap_or(1), count);
+        return releases(arguments.seed.unwrap_or(1), count, arguments.workers);
     }
     if let (Some(seed), None, None) = (arguments.seed, arguments.hours, arguments.seeds) {
         if let Some(name) = &arguments.bug {
@@ -87,10 +92,10 @@ fn main() -> ExitCode {
 }
 
 /// The benchmark reads the first word of the last line.
-fn releases(first: u64, count: u64) -> ExitCode {
+fn releases(first: u64, count: u64, of_workers: bool) -> ExitCode {
     let mut stopped = 0;
     for seed in first..first.saturating_add(count) {
-        let status = good_release(seed);
+        let status = if of_workers { worker_release(seed, 10) } else { good_release(seed) };
         let is_stopped = status.state != UpdateState::Completed;
         if is_stopped || status.verification.is_none_or(|verdicts| verdicts.undecided > 0) {
             println!("seed {seed}: {}", status.message);

@@ -88,3 +88,17 @@ pub fn good_release(seed: u64) -> UpdateStatus {
     }
     script.outcome()
 }
+
+/// Updates a worker without HTTP. One connection in a hundred fails at random in the old version, and
+/// `new_errors` in a thousand in the new one. The seed decides its size and its connection rate.
+pub fn worker_release(seed: u64, new_errors: u64) -> UpdateStatus {
+    let replicas = [2, 3, 5, 10, 1][(seed % 5) as usize];
+    let answers = [10, new_errors].map(|errors| Answers { errors, ..Answers::default() });
+    let mut script = Script::serving(seed, (replicas, 0), answers, |spec| {
+        spec.labels.get_or_insert_default().retain(|label, _| label == VERIFY_LABEL);
+    });
+    script.load(WEB).calls = [1, 3, 20, 300][(seed / 5 % 4) as usize];
+    script.run(Duration::from_secs(20));
+    script.release();
+    script.outcome()
+}

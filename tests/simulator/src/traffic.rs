@@ -10,7 +10,9 @@ use crate::{
     time::{MS, Ns, SEC, ns},
     world::World,
 };
-use shoal_model::{Service, State, Task, TaskState};
+use shoal_model::{
+    CallCounts, CallReport, CallTarget, OutgoingCalls, Service, State, Task, TaskState,
+};
 use shoal_routes::{OUTSIDE_CALLER, ServiceTraffic, Traffic};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -31,6 +33,8 @@ const SLOW_ANSWERS: u32 = 8;
 /// The requests to a service.
 #[derive(Clone, Debug, Default)]
 pub struct Load {
+    /// Connections that each task opens in a second. They fail as often as its responses.
+    pub calls: u64,
     /// Requests a second, from all hosts together.
     pub rate: u64,
     /// How the tasks of each image answer. Those of others have [`Answers::default`].
@@ -80,6 +84,7 @@ pub(crate) struct TrafficReport {
     pub(crate) traffic: Traffic,
     /// Millicores of the host's own tasks, by their ids.
     pub(crate) cpu: BTreeMap<String, u64>,
+    pub(crate) calls: CallReport,
 }
 
 /// All traffic of a simulation.
@@ -121,6 +126,17 @@ impl Backend {
 }
 
 impl Requests {
+    /// One task's own connections during an interval.
+    fn connect(&mut self, state: &State, task: &str) -> Option<Vec<OutgoingCalls>> {
+        let task = state.tasks.get(task)?;
+        let service = state.services.get(&task.service_id)?;
+        let load = self.loads.get(service.name()).filter(|load| load.calls > 0)?;
+        let errors = load.images.get(image(task))?.errors;
+        let failed = (0..load.calls).filter(|_| self.rng.chance(errors)).count() as u64;
+        let counts = CallCounts { succeeded: load.calls - failed, failed, denied: 0 };
+        Some(vec![OutgoingCalls { target: CallTarget::Internet { port: 443 }, counts }])
+    }
+
     /// One host's requests to a service during the interval that ends at `now`.
     fn send(&mut self, host: usize, name: &str, tasks: &[&Task], now: Ns) -> ServiceTraffic {
         let mut traffic = ServiceTraffic { name: name.to_owned(), ..ServiceTraffic::default() };
@@ -222,6 +238,9 @@ impl World {
             if container.state == ContainerState::Running {
                 let used = requests.cpu.remove(&**task).unwrap_or(0);
                 report.cpu.insert(task.to_string(), used / (INTERVAL / SEC) / MS);
+                if let Some(calls) = requests.connect(state, task) {
+                    report.calls.insert(task.to_string(), calls);
+                }
             }
         }
         self.requests = Some(requests);

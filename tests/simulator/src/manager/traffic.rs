@@ -10,6 +10,7 @@ impl World {
         let now = self.uptime();
         let Some(leadership) = &mut self.leaderships[m] else { return };
         leadership.judge.handle_traffic(&self.peers[m].state, &report.traffic, now);
+        leadership.judge.handle_calls(&self.peers[m].state, &report.calls, now);
     }
 
     /// The cores decide, as long as the term lasts. Only a simulation with traffic has this event.

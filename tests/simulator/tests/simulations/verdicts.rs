@@ -8,7 +8,7 @@ use shoal_model::{
 };
 use shoal_simulator::{
     Answers, Script,
-    release::{NEW, OLD, WEB, good_release},
+    release::{NEW, OLD, WEB, good_release, worker_release},
 };
 use std::time::Duration;
 
@@ -248,4 +248,14 @@ fn an_update_that_is_to_continue_does_so_and_says_that_it_was_worse() {
     let mut script = released(1, 3, failing(1_000), go_on);
     ends(&mut script, UpdateState::Completed, "although the new tasks were worse");
     assert_eq!(script.running(NEW), 3);
+}
+
+#[test]
+fn a_worker_is_rolled_back_only_if_its_connections_fail_far_more_often() {
+    for seed in [0, 6, 15] {
+        let good = worker_release(seed, 10);
+        assert!(good.message.contains("completed and verified"), "{seed}: {good:?}");
+        let bad = worker_release(seed, 900);
+        assert_eq!(bad.state, UpdateState::RollbackCompleted, "{seed}: {bad:?}");
+    }
 }

@@ -31,7 +31,13 @@ pub(super) fn rows(quick: bool) -> anyhow::Result<Vec<Row>> {
         Row {
             what: format!("good releases rolled back, of {releases} simulated with 1 % errors"),
             unit: "releases",
-            ours: stopped_releases(releases)?.into(),
+            ours: stopped_releases(releases, &[])?.into(),
+            aim: Aim::AtMost(1.0),
+        },
+        Row {
+            what: format!("the same for {releases} workers, of whose own calls 1 % fail"),
+            unit: "releases",
+            ours: stopped_releases(releases, &["--workers"])?.into(),
             aim: Aim::AtMost(1.0),
         },
     ])
@@ -55,9 +61,10 @@ fn failed_requests(cluster: &Cluster, verify: bool) -> anyhow::Result<f64> {
     Ok(requests.lost as f64)
 }
 
-fn stopped_releases(count: u32) -> anyhow::Result<f64> {
+fn stopped_releases(count: u32, flags: &[&str]) -> anyhow::Result<f64> {
     let program = env::var_os("SHOAL_SIMULATE").context("SHOAL_SIMULATE names no simulator")?;
-    let said = Outcome::of(Command::new(program).arg(format!("--releases={count}")))?.ok()?;
+    let said =
+        Outcome::of(Command::new(program).args(flags).arg(format!("--releases={count}")))?.ok()?;
     let stopped = said.lines().last().and_then(|line| line.split(' ').next()?.parse().ok());
     stopped.with_context(|| format!("the simulator says {said:?}"))
 }
