@@ -13,6 +13,7 @@
 //! | `paths` | which node is to blame when several paths have a problem |
 //! | `services` | services whose tasks do not run, and updates that have failed |
 //! | `schedules` | scheduled jobs whose runs fail or are left out |
+//! | `scrapes` | tasks whose metrics cannot be scraped |
 //! | `labels` | labels that are unknown or misplaced |
 //! | `fixed_addresses` | services that do not have their fixed addresses |
 //! | `names` | names that lead to services of several stacks |
@@ -42,6 +43,7 @@ mod reports;
 mod requests;
 mod returns;
 mod schedules;
+mod scrapes;
 mod services;
 #[cfg(test)]
 mod tests;

@@ -80,6 +80,8 @@ pub enum Fault {
     BackendEjected,
     /// The kernel kills processes of a running container for lack of memory.
     OomKill,
+    /// A task's metrics endpoint fails whenever Prometheus scrapes it.
+    ScrapeFails,
     /// A network has no free addresses.
     AddressesExhausted,
     /// A service's published traffic bypasses the tunnel, and a node is behind NAT.

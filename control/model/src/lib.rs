@@ -57,6 +57,7 @@ mod readiness;
 mod reconnect;
 mod rows;
 mod scaling;
+pub mod scrapes;
 mod shared;
 mod sharing;
 pub mod standby;

@@ -24,6 +24,9 @@ pub struct NodeHealth {
     /// Containers whose processes are killed for lack of memory.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub oom_kills: Vec<OomKilledContainer>,
+    /// Services with a task on this node whose metrics cannot be scraped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failing_scrapes: Vec<crate::scrapes::FailingScrape>,
     /// The host's firewall and the published ports.
     pub firewall: FirewallHealth,
     /// Ports of services at which single containers answer on this node.

@@ -136,6 +136,8 @@ pub struct Listener {
     pub at: SocketAddr,
     /// The index of the interface to which it is bound, or 0.
     pub interface: u32,
+    /// The number by which `/proc/PID/fd` names the socket.
+    pub inode: u32,
 }
 
 /// Those of the calling thread's network namespace. Unlike `/proc/net/tcp`, this does not walk through
@@ -158,6 +160,7 @@ pub fn listeners() -> Result<Vec<Listener>, LinksError> {
             found.push(Listener {
                 at: SocketAddr::new(address, id.source_port),
                 interface: id.interface_id,
+                inode: listed.header.inode,
             });
         };
         dump(&socket, SockDiagMessage::InetRequest(request), each).map_err(failed)?;

@@ -31,6 +31,17 @@ pub struct Top {
 }
 
 impl Runtime {
+    /// The host's ids of a container's processes.
+    ///
+    /// # Errors
+    /// If the container does not exist, or its cgroup cannot be read.
+    #[boxed]
+    pub async fn pids(&self, reference: &str) -> Result<Vec<i32>, RuntimeError> {
+        let container = self.shared.find(reference)?;
+        let node = self.shared.cgroups.v2_node(&container.cgroup);
+        blocking(move || processes(&node)).await
+    }
+
     /// Lists the processes of a container with the host's `ps` and these arguments; if they are
     /// empty, with `-ef`.
     ///

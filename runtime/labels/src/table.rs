@@ -142,6 +142,10 @@ labels! {
         SCALE_DOWN_AFTER "shoal.scale.down-after" [Service] PLAIN Form("`1s` to `24h`"), "`5m`",
             "how long the load must stay low before scaling down";
     }
+    "monitoring" {
+        METRICS "shoal.metrics" [Service] PLAIN Form("a port and an optional path, such as `9100` or `8080/stats`"), "none",
+            "each task is a [Prometheus target](../operate/prometheus.md#scrape-your-services); the default path is `/metrics`";
+    }
     "data" {
         STANDBY "shoal.standby" [Service] GUARD Form("`1s` to `24h`; `none`"), "`none`",
             "a second node keeps a [copy of its volumes](../data/standby.md), synced at this interval";

@@ -80,6 +80,7 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | CRONJOB_SCHEDULE
         | CRONJOB_SKIP_RUNNING
         | CRONJOB_REPLICAS
+        | METRICS
         | SHM_SIZE
         | MULTICAST
         | DISPOSABLE => LabelClass::Free,

@@ -36,6 +36,7 @@ pub(super) fn of_node(name: &str, health: &NodeHealth, now: Timestamp) -> Vec<Fi
     let object = format!("node {name}");
     let mut found: Vec<Finding> =
         health.disks.iter().map(|disk| nearly_full(&object, name, disk)).collect();
+    found.extend(super::scrapes::findings(name, health));
     found.extend(super::oom_kills::findings(name, health));
     found.extend(super::firewall::findings(name, &health.firewall));
     found.extend(health.plain.iter().flat_map(|plain| super::plain::findings(&object, plain)));

@@ -18,6 +18,7 @@ use crate::{
     reports::Reports,
     runner::RunnerContext,
     saved::ASSIGNMENT_FILE,
+    scrapes::Scraper,
     session::{DesiredTls, Farewell, Session, SessionConfig, SessionState, notify_leave},
 };
 use anyhow::{Context, Result, bail};
@@ -98,6 +99,7 @@ pub struct AgentConfig {
 pub struct Agent {
     context: Arc<RunnerContext>,
     health: Arc<HealthMonitor>,
+    scraper: Arc<Scraper>,
     node_plane: Arc<NodePlane>,
     config: SessionConfig,
     /// The dialer uses it until the agent is dropped.
@@ -182,12 +184,14 @@ impl Agent {
         config.plane.set_managers(Arc::new(session_config.clone()));
         let broker: Arc<dyn CallBackBroker> = Arc::new(session_config.clone());
         config.dialer.set_broker(&broker);
+        let scraper = Arc::new(Scraper::new(Arc::clone(&context), assigned.clone()));
         let data_root = config.state_dir.parent().unwrap_or(&config.state_dir).to_owned();
         let health = Arc::new(HealthMonitor::new(HealthSources {
             plane: Arc::clone(&plane),
             certificate: session_config.certificate.clone(),
             runtime: context.runtime.clone(),
             directories: vec![data_root, config.state_dir.clone()],
+            scraper: Arc::clone(&scraper),
         }));
         let http = HttpCopy::open(Arc::clone(&plane), &config.state_dir).await;
         let handler = Arc::new(Node {
@@ -246,6 +250,7 @@ impl Agent {
         Ok(Agent {
             context,
             health,
+            scraper,
             node_plane: config.plane,
             config: session_config,
             _broker: broker,
@@ -422,6 +427,11 @@ impl Agent {
     /// What this node reports of its own health.
     pub fn health(&self) -> NodeHealth {
         self.health.present()
+    }
+
+    /// Fetches the metrics that this node's tasks serve.
+    pub fn scraper(&self) -> Arc<Scraper> {
+        Arc::clone(&self.scraper)
     }
 
     /// The metrics of this node's HTTP proxy, in Prometheus's text format.

@@ -66,6 +66,7 @@ pub(crate) struct HealthSources {
     pub(crate) runtime: shoal_containers::Runtime,
     /// Directories with Shoal's data.
     pub(crate) directories: Vec<PathBuf>,
+    pub(crate) scraper: Arc<crate::Scraper>,
 }
 
 /// Reads and reports the node's health.
@@ -211,6 +212,7 @@ impl HealthMonitor {
             certificate_ends: Some(validity[1]).filter(|_| now > late),
             root_ends: Some(root_end).filter(|end| now.after(ROOT_NOTICE) > *end),
             oom_kills: crate::oom_kills(&self.sources.runtime, now),
+            failing_scrapes: self.sources.scraper.failing(now),
             firewall: plane.firewall_health(),
             kept_ports: plane.kept_ports(),
             paths: self.faulty_paths(now),

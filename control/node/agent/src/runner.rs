@@ -18,6 +18,8 @@ mod serving;
 mod shared_network;
 mod volumes;
 
+pub(crate) use serving::is_of_container;
+
 pub(crate) use shared_network::NetworkOwners;
 
 use crate::{

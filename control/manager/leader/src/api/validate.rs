@@ -69,6 +69,7 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     shoal_routes::check_own_labels(labels).map_err(invalid)?;
     requests::requests(spec, &options)?;
     privileges::labels(template)?;
+    shoal_model::scrapes::MetricsEndpoint::of(spec).map_err(invalid)?;
     sharing::labels(spec, &expanded)?;
     shoal_model::Scaling::parse(spec).map_err(invalid)?;
     shoal_model::Tolerance::of(spec).map_err(invalid)?;

@@ -135,9 +135,8 @@ impl RunnerContext {
 fn look_inside(ports: &[TaskPort], own: IpAddr) -> Option<Look> {
     // A kernel that does not even show the name server lacks the diagnosis of sockets.
     let all = listeners().ok().filter(|all| !all.is_empty())?;
-    let is_its_own = |one: &Listener| one.at.ip() != NAME_SERVER && one.interface != LOOPBACK;
     let mut look = Look::default();
-    look.listeners.extend(all.into_iter().filter(is_its_own).map(|one| one.at));
+    look.listeners.extend(all.into_iter().filter(is_of_container).map(|one| one.at));
     look.listeners.sort_unstable();
     look.listeners.dedup();
     for TaskPort { port, check, .. } in ports {
@@ -153,4 +152,9 @@ fn look_inside(ports: &[TaskPort], own: IpAddr) -> Option<Look> {
         }
     }
     Some(look)
+}
+
+/// Whether a listener is the container's own, and not one that the node has put into its namespace.
+pub(crate) fn is_of_container(listener: &Listener) -> bool {
+    listener.at.ip() != NAME_SERVER && listener.interface != LOOPBACK
 }
