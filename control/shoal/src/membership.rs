@@ -49,7 +49,7 @@ use shoal_registry::Puller;
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Weak},
 };
 use tokio::sync::watch;
@@ -241,6 +241,10 @@ impl Membership {
     /// Calls `look` with the manager, if there is one.
     pub(crate) fn with_manager<R>(&self, look: impl FnOnce(&Manager) -> R) -> Option<R> {
         self.member().and_then(|member| member.manager().as_ref().map(look))
+    }
+
+    pub(crate) fn data_root(&self) -> &Path {
+        &self.host.data_root
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {

@@ -1,8 +1,10 @@
 //! Prometheus metrics at `/metrics`. Each scrape reads the sources: BPF maps, the last status of
 //! the `shoal net` process, the state of agent and manager.
+mod api;
 mod balancer;
 mod build;
 mod cluster;
+mod disks;
 mod findings;
 mod histogram;
 mod lookups;
@@ -23,7 +25,7 @@ use prometheus::{
 };
 use requests::{of_pairs, of_spans};
 use shoal_agent::Agent;
-use shoal_api::{metrics_router, serve_metrics, task_usage};
+use shoal_api::{metrics_router, serve_metrics, task_usage, with_service_names};
 use shoal_common::spawn;
 use std::{
     net::SocketAddr,
@@ -38,6 +40,7 @@ use tokio::{
 };
 use written::Written;
 
+pub(crate) use api::ForApi;
 pub(crate) use requests::PairCounters;
 
 /// Delay before another attempt to serve metrics, while another program uses the address.
@@ -89,7 +92,12 @@ fn text(membership: &Membership) -> String {
     let pairs = Some(of_pairs(&Families(&registry), &mut traffic.pairs.lock(), now));
     let spans =
         Some(of_spans(&Families(&registry), traffic.spans.as_ref().map(|all| &*all.counts)));
-    for result in [gathered, used, of_cluster, findings, build, pairs, spans].into_iter().flatten()
+    let disks = Some(disks::space(
+        &Families(&registry),
+        &block_in_place(|| disks::read(membership.data_root())),
+    ));
+    for result in
+        [gathered, used, disks, of_cluster, findings, build, pairs, spans].into_iter().flatten()
     {
         if let Err(error) = result {
             tracing::warn!("metrics are not complete: {error:#}");
@@ -101,7 +109,7 @@ fn text(membership: &Membership) -> String {
     });
     let of_proxy = membership.with_agent(Agent::proxy_metrics);
     let of_proxy = of_proxy.and_then(|text| block_in_place(|| Handle::current().block_on(text)));
-    own + &of_proxy.unwrap_or_default()
+    with_service_names(&(own + &of_proxy.unwrap_or_default()))
 }
 
 /// What families are registered with.

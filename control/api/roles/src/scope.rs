@@ -66,6 +66,11 @@ impl<'a> Scope<'a> {
         self.stack_of(name, label).is_some()
     }
 
+    /// Whether the token is for all stacks.
+    pub fn has_all_stacks(&self) -> bool {
+        self.permit.stacks.iter().any(|stack| stack == ALL_STACKS)
+    }
+
     /// Whether it has a service.
     pub fn has_service(&self, service: &Service) -> bool {
         self.has(service.name(), label_of(&service.spec))

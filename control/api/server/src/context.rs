@@ -8,6 +8,7 @@ use crate::{
     diagnosis::Diagnosis,
     events::{Event, Events},
     image_source::ImageSource,
+    metrics::Metrics,
     tunnel::Tunnel,
 };
 use axum::routing::MethodRouter;
@@ -29,6 +30,8 @@ pub struct ApiContext {
     pub tunnel: Arc<dyn Tunnel>,
     /// What is wrong with the cluster and this node.
     pub diagnosis: Arc<dyn Diagnosis>,
+    /// The metrics of this node and its tasks.
+    pub metrics: Arc<dyn Metrics>,
     /// Images of this node.
     pub images: Arc<ImageStore>,
     /// Fetches images from other nodes.

@@ -57,7 +57,7 @@ pub use daemon::{DaemonInfo, DaemonSettings};
 pub use diagnosis::Diagnosis;
 pub use events::Events;
 pub use image_source::ImageSource;
-pub use metrics::metrics_router;
+pub use metrics::{Metrics, metrics_router, with_service_names};
 pub use router::{cluster_routers, read_only_router, router};
 pub use serve::{serve, serve_each};
 pub use server::{Listener, ServerTls, TlsFiles, serve_connection, serve_metrics};

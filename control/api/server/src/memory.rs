@@ -6,6 +6,7 @@
 
 mod balancing;
 mod diagnosis;
+mod metrics;
 mod nodes;
 mod objects;
 mod swarm;

@@ -181,6 +181,7 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
         ..RegistryConfig::default()
     };
     ApiContext {
+        metrics: swarm.clone(),
         puller: Arc::new(Puller::new(registries, images.clone())),
         exchange: shoal_image_sharing::Exchange::new(
             images.clone(),

@@ -8,12 +8,17 @@ use shoal_manager::{
 };
 use shoal_model::{
     Change, ControlCall, Finding, State, Timestamp,
-    floating::{ADDRESSES, AddressCall, AddressOrders, AddressReport},
+    floating::{ADDRESSES, AddressCall, AddressOrders, AddressReport, AddressStatus},
 };
 use shoal_rpc::{Json, addresses_client::AddressesClient};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status, transport::Channel};
+
+/// The floating addresses. Empty on a manager that does not lead.
+pub fn statuses(manager: &Manager) -> Vec<AddressStatus> {
+    manager.part::<Leader>().map(|leader| leader.polls.read(floating::statuses)).unwrap_or_default()
+}
 
 pub(crate) fn create(term: &NewTerm) -> Arc<dyn ManagerPart> {
     Arc::new(Leader { polls: term.polls(Addresses(term.proxies())) })

@@ -7,6 +7,7 @@ mod leader;
 mod node;
 mod routes;
 
+pub use leader::statuses;
 pub use node::{Holder, Orders};
 pub use shoal_feature_registration::Contact;
 

@@ -55,6 +55,7 @@ pub(super) fn api_context(arguments: &DaemonArguments, engine: Engine, node: &No
         balancing: Arc::clone(&node.membership) as _,
         tunnel: Arc::clone(&node.membership) as _,
         diagnosis: Arc::clone(&node.membership) as _,
+        metrics: Arc::new(metrics::ForApi::new(Arc::clone(&node.membership))),
         images: engine.images,
         image_source: Arc::new(OtherNodes(Arc::clone(&node.exchange))),
         puller: engine.puller,

@@ -1,10 +1,20 @@
 //! Metrics of the cluster, on a manager.
 use super::Families;
 use prometheus::Registry;
+use shoal_common::durations;
+use shoal_labels::{STANDBY, word};
 use shoal_manager::Manager;
-use shoal_model::{TaskState, backups::BackupOverview, standby::StandbyStatus};
+use shoal_model::{
+    ServiceTaskCounts, State, TaskState,
+    backups::BackupOverview,
+    floating::AddressStatus,
+    protection::{PROTECTIONS, Protection},
+    standby::StandbyStatus,
+};
 use shoal_routes::CertificateStatus;
 use std::collections::BTreeMap;
+
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Result<()> {
     let (tasks, nodes, objects) = manager.store().read(|state| {
@@ -25,10 +35,11 @@ pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Resu
         (tasks, nodes, objects)
     });
     certificates(&Families(registry), manager.proxy_certificates())?;
-    protections(
-        &Families(registry),
-        (shoal_standbys::statuses(manager), shoal_backups::overview(manager)),
-    )?;
+    let protected = manager.store().read(|state| PROTECTIONS.values(state));
+    standbys(&Families(registry), &shoal_standbys::statuses(manager), &protected)?;
+    backups(&Families(registry), &shoal_backups::overview(manager))?;
+    addresses(&Families(registry), &shoal_floating_addresses::statuses(manager))?;
+    replicas(&Families(registry), &manager.store().read(replica_counts))?;
     sizes(&Families(registry), tasks, nodes, &objects)
 }
 
@@ -53,26 +64,108 @@ pub(super) fn certificates(
     Ok(())
 }
 
-/// The ages of standby copies, and the times of backups.
-pub(super) fn protections(
+/// The state of standby copies. A volume that several services protect is listed under the first.
+pub(super) fn standbys(
     families: &Families<'_>,
-    (pairs, backups): (Vec<StandbyStatus>, BackupOverview),
+    pairs: &[StandbyStatus],
+    protected: &[Protection],
 ) -> anyhow::Result<()> {
     let help = "Age of a volume's standby copy. Only the leader has it, once the copy is complete.";
-    let ages = families.gauge("shoal_manager_standby_age_seconds", help, &["volume", "standby"])?;
+    let labels = &["volume", "standby", "service_name"];
+    let ages = families.gauge("shoal_manager_standby_age_seconds", help, labels)?;
+    let help = "Whether a volume's standby is reachable and has a complete copy. Only the leader \
+                reports this metric.";
+    let ready = families.gauge("shoal_manager_standby_ready", help, labels)?;
+    let help = "Configured time between a standby's syncs. Only the leader reports this metric.";
+    let intervals = families.gauge("shoal_manager_standby_interval_seconds", help, labels)?;
+    let with_standby = protected.iter().filter(|it| it.labels.contains_key(STANDBY));
+    let by_volume = BTreeMap::from_iter(with_standby.rev().map(|it| (&it.volume, it)));
     for pair in pairs.iter().filter(|pair| pair.state != "taken-over") {
-        for (volume, age) in pair.volumes.iter().filter_map(|name| Some((name, pair.age?))) {
-            ages.with_label_values(&[volume, &pair.standby]).set(age.try_into()?);
+        for volume in &pair.volumes {
+            let protection = by_volume.get(volume);
+            let service = protection.map_or("", |it| &it.service);
+            let labels = [volume.as_str(), pair.standby.as_str(), service];
+            ready.with_label_values(&labels).set(pair.age.is_some().into());
+            if let Some(protection) = protection
+                && let Ok(nanos) = durations::parse(&word(&protection.labels[STANDBY]))
+            {
+                intervals.with_label_values(&labels).set(nanos / NANOS_PER_SECOND);
+            }
+            if let Some(age) = pair.age {
+                ages.with_label_values(&labels).set(age.try_into()?);
+            }
         }
     }
+    Ok(())
+}
+
+/// The results and schedules of backups.
+pub(super) fn backups(families: &Families<'_>, overview: &BackupOverview) -> anyhow::Result<()> {
     let help = "Time of the last successful backup or restore test, in seconds since the Unix \
                 epoch; 0 for never. Only the leader reports this metric.";
-    let times = families.gauge("shoal_manager_backup_success_seconds", help, &["name", "step"])?;
-    for one in &backups.series {
+    let labels = &["name", "step", "service_name"];
+    let times = families.gauge("shoal_manager_backup_success_seconds", help, labels)?;
+    let help = "Failed backups or restore tests since the last success. Only the leader reports \
+                this metric.";
+    let failures = families.gauge("shoal_manager_backup_failures", help, labels)?;
+    let help = "Time at which the next backup is due, in seconds since the Unix epoch. Only the \
+                leader reports this metric.";
+    let due =
+        families.gauge("shoal_manager_backup_due_seconds", help, &["name", "service_name"])?;
+    for one in &overview.series {
+        // The backup of the cluster's state belongs to no service.
+        let service = match one.name.rsplit_once('@') {
+            Some(("", _)) | None => "",
+            Some((_, service)) => service,
+        };
         for (step, attempts) in [("backup", &one.history.backup), ("test", &one.history.test)] {
+            let labels = [&*one.name, step, service];
             let time = attempts.succeeded.unwrap_or_default();
-            times.with_label_values(&[&*one.name, step]).set(time.0 / 1_000_000_000);
+            times.with_label_values(&labels).set(time.0 / NANOS_PER_SECOND);
+            failures.with_label_values(&labels).set(attempts.failures.into());
         }
+        if let Some(next) = one.next {
+            due.with_label_values(&[&*one.name, service]).set(next.0 / NANOS_PER_SECOND);
+        }
+    }
+    Ok(())
+}
+
+/// The holders of floating addresses, and how many nodes could replace them.
+pub(super) fn addresses(families: &Families<'_>, all: &[AddressStatus]) -> anyhow::Result<()> {
+    let help = "1 with the host name of the node that holds a floating IP, or 0 if no node does. \
+                Only the leader reports this metric.";
+    let held = families.gauge("shoal_manager_address_held", help, &["address", "holder"])?;
+    let help =
+        "Nodes that are ready to take over a floating IP. Only the leader reports this metric.";
+    let candidates = families.gauge("shoal_manager_address_candidates", help, &["address"])?;
+    for status in all {
+        let address = status.address.to_string();
+        let holder = status.node.as_deref().unwrap_or_default();
+        held.with_label_values(&[&*address, holder]).set(status.node.is_some().into());
+        candidates.with_label_values(&[&address]).set(status.candidates.len().try_into()?);
+    }
+    Ok(())
+}
+
+/// By service name. Jobs are left out, because a finished job would seem to lack tasks.
+fn replica_counts(state: &State) -> BTreeMap<String, ServiceTaskCounts> {
+    let services = state.services.values().filter(|service| !service.mode().is_job());
+    services.map(|it| (it.name().to_owned(), ServiceTaskCounts::of(state, it))).collect()
+}
+
+/// The two numbers of `service ls`.
+pub(super) fn replicas(
+    families: &Families<'_>,
+    services: &BTreeMap<String, ServiceTaskCounts>,
+) -> anyhow::Result<()> {
+    let help = "Tasks that a replicated or global service should have.";
+    let desired = families.gauge("shoal_manager_replicas_desired", help, &["service"])?;
+    let help = "Running tasks of a replicated or global service.";
+    let running = families.gauge("shoal_manager_replicas_running", help, &["service"])?;
+    for (service, counts) in services {
+        desired.with_label_values(&[service]).set(counts.desired.try_into()?);
+        running.with_label_values(&[service]).set(counts.running.try_into()?);
     }
     Ok(())
 }

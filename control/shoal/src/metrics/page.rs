@@ -3,7 +3,7 @@ use super::{
     Families, Register,
     balancer::{connection_table, load_balancer, service_status},
     build::of_build,
-    cluster::{certificates, sizes},
+    cluster::{addresses, backups, certificates, replicas, sizes, standbys},
     findings::of_status,
     lookups::of_lookups,
     node::{of_net, of_plain, tasks},
@@ -30,7 +30,7 @@ A metric without any value yet is left out.
 | label | value |
 |---|---|
 | `service`, `backend`, `node` | name of the service and of its task, id of the task's node |
-| `service_name` | name of the service, in the HTTP proxy's metrics. Their `service` is the route's target: `shop_web@shoal`, or the name in Traefik's labels |
+| `service_name` | name of the service, in every metric about one. Where the tables omit it, it repeats `service`, or else `caller`. In the HTTP proxy's requests and retries, `service` is the route's target: `shop_web@shoal`, or the name in Traefik's labels |
 | `caller` | name of the calling service or standalone container; `outside`: by a route; `(others)`: pairs beyond 500 |
 | `peer` | host name of the other node |
 | `direction` | `rx`: received, `tx`: sent |
@@ -38,7 +38,7 @@ A metric without any value yet is left out.
 | `state` of `shoal_lb_backends` | `serving`; `ejected`: avoided for a while; `draining`: no new connections; `out` |
 | `answered` | `cluster`: a name of the cluster; `host`: a resolver; `cache`: its earlier response; `none` |
 
-See [Monitoring](../operate/monitoring.md) for a Prometheus configuration, alerting rules and a Grafana dashboard.
+See [Prometheus and Grafana](../operate/prometheus.md) for one job that scrapes all nodes, alerting rules and a Grafana dashboard.
 ";
 
 /// Sections by the beginning of the names. The first that fits counts.
@@ -306,7 +306,11 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     of_lookups(families, &Default::default())?;
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;
     certificates(families, Vec::new())?;
-    super::cluster::protections(families, Default::default())?;
+    standbys(families, &[], &[])?;
+    backups(families, &Default::default())?;
+    addresses(families, &[])?;
+    replicas(families, &BTreeMap::new())?;
+    super::disks::space(families, &[])?;
     of_build(families)?;
     of_pairs(families, &mut Default::default(), std::time::Instant::now())?;
     of_spans(families, None)?;

@@ -165,11 +165,9 @@ fn a_standby_that_cannot_follow_keeps_its_copy_and_an_operator_takes_over() {
     let task = cluster.wait_for_tasks("app", 1, patiently()).unwrap().remove(0).id;
     assert_eq!(one.next_round().unwrap().volumes, ["data", "more"]);
     sh_until(one, "shoal volume where", "s old)");
-    assert!(
-        one.metrics()
-            .unwrap()
-            .contains(r#"shoal_manager_standby_age_seconds{standby="node3",volume="more"}"#)
-    );
+    assert!(one.metrics().unwrap().contains(
+        r#"shoal_manager_standby_age_seconds{service_name="app",standby="node3",volume="more"}"#
+    ));
     sh_fails(one, "shoal volume takeover -f data", "shoal volume move data node3");
 
     sh(two, "head -c 20M /dev/urandom >large; mv large volumes/data/_data/row");

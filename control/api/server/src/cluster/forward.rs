@@ -63,7 +63,7 @@ impl Cluster {
     }
 
     /// Sends a request to a node, and returns its response. A hijacked connection is passed on.
-    pub(super) async fn forward(&self, node: &Node, mut request: Request) -> Answer {
+    pub(crate) async fn forward(&self, node: &Node, mut request: Request) -> Answer {
         if node.id == self.ctx.swarm.info().node_id {
             return Ok(pass(self.own.clone(), request).await);
         }

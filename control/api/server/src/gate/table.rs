@@ -169,6 +169,9 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET /shoal/volume-moves", Readers, Nothing, Volumes),
     route("GET /shoal/http/routes", Readers, Nothing, Routes),
     route("GET /shoal/schedules", Readers, Nothing, Schedules),
+    route("GET /shoal/metrics/targets", Readers, Nothing, AsItIs),
+    route("GET /shoal/metrics/nodes/{}", Readers, Nothing, AsItIs),
+    route("GET /shoal/metrics/tasks/{}", Readers, Task, AsItIs),
 ];
 
 /// These change nothing, but give out keys, files or a shell.

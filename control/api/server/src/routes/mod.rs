@@ -30,6 +30,7 @@ mod progress;
 mod protection;
 mod pull;
 mod schedules;
+mod scrapes;
 mod service_usage;
 mod services;
 mod stack_check;
@@ -98,6 +99,7 @@ pub(crate) fn all(features: Vec<FeatureRoute>) -> Router<ApiContext> {
         .merge(log_level::routes())
         .merge(hosts::routes())
         .merge(schedules::routes())
+        .merge(scrapes::routes())
         .merge(ui::routes())
         .merge(unsupported::routes())
         .layer(Extension(Arc::new(exec::Execs::default())))

@@ -14,7 +14,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/copies/{}/recovery \
          /shoal/current-volumes /shoal/docker-user-rules /shoal/format /shoal/guest-nodes /shoal/guests \
          /shoal/host /shoal/http /shoal/nodes/{}/docker-user-rules /shoal/nodes/{}/volumes \
-         /shoal/policy/observation/{} /shoal/log-level \
+         /shoal/policy/observation/{} /shoal/log-level /shoal/metrics/local /shoal/metrics/local/{} \
          /shoal/overlay /shoal/tokens /shoal/trace /shoal/usage /shoal/volumes /shoal/volumes/{}/archive",
     ),
     (
