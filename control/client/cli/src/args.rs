@@ -15,6 +15,7 @@ mod dependency;
 mod failover;
 mod http;
 mod image;
+mod metrics;
 mod migrate;
 mod network;
 mod node;
@@ -53,6 +54,7 @@ pub(crate) use dependency::*;
 pub(crate) use failover::*;
 pub(crate) use http::*;
 pub(crate) use image::*;
+pub(crate) use metrics::*;
 pub(crate) use migrate::*;
 pub(crate) use network::*;
 pub(crate) use node::*;
@@ -163,6 +165,9 @@ pub enum Command {
         #[arg(long, conflicts_with = "filter")]
         reset: bool,
     },
+    /// Set up Prometheus for the cluster
+    #[command(subcommand)]
+    Metrics(MetricsCommand),
     /// Save diagnostics and logs of all nodes for a bug report, without secrets
     SupportBundle(SupportBundle),
     /// Block IP addresses from all published ports, on all nodes

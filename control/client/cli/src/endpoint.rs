@@ -19,7 +19,7 @@ use tokio_rustls::TlsConnector;
 /// The daemon's socket if no other is given.
 pub(crate) const DEFAULT_HOST: &str = "unix:///run/shoal/shoal.sock";
 /// Ports without and with TLS: those at which the daemon listens for `-H tcp://ADDRESS`.
-const PORTS: [u16; 2] = [2375, 2376];
+pub(crate) const PORTS: [u16; 2] = [2375, 2376];
 
 /// A connection to a daemon.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

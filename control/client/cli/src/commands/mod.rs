@@ -36,6 +36,7 @@ mod inspect;
 mod life;
 mod log_level;
 mod messages;
+mod metrics;
 mod migrate;
 mod network;
 mod network_spec;
@@ -162,6 +163,7 @@ pub(crate) async fn run(
         Command::Address(command) => address::run(client, command).await?,
         Command::Token(command) => token::run(client, command).await?,
         Command::LogLevel { filter, reset } => log_level::run(client, filter, reset).await?,
+        Command::Metrics(command) => metrics::run(client, command).await?,
         Command::SupportBundle(args) => support_bundle::run(client, args).await?,
         Command::Audit(args) => audit::run(client, args).await?,
         Command::Ban(args) => ban::ban(client, args).await?,

@@ -108,6 +108,7 @@ pub const OWN_COMMANDS: &[OwnCommand] = &[
         name: "log-level",
         examples: &["shoal log-level info,shoal_agent=debug", "shoal log-level --reset"],
     },
+    OwnCommand { name: "metrics", examples: &["shoal metrics config --address node1:2376"] },
     OwnCommand { name: "migrate", examples: &["shoal migrate --dry-run", "shoal migrate shop"] },
     OwnCommand { name: "network guests", examples: &["shoal network guests"] },
     OwnCommand {

@@ -74,6 +74,7 @@ pub const GROUPS: &[Group] = &[
             "info",
             "inspect",
             "log-level",
+            "metrics",
             "support-bundle",
             "system",
             "version",
