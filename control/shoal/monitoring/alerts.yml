@@ -4,7 +4,7 @@ groups:
   - name: shoal
     rules:
       - alert: ShoalNodeNotScraped
-        expr: up{job="shoal"} == 0
+        expr: up{job="shoal", shoal_target!="task"} == 0
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -136,3 +136,93 @@ groups:
         annotations:
           summary: "the certificate of {{ $labels.name }} ends in {{ $value | humanizeDuration }}"
           description: "`shoal http certificates` says why it is not renewed."
+
+      - alert: ShoalTaskNotScraped
+        expr: min by (service_name) (up{job="shoal", shoal_target="task"}) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "a task of {{ $labels.service_name }} cannot be scraped"
+          description: "`shoal status` on a manager names the cause."
+
+      - alert: ShoalReplicasMissing
+        expr: min by (service) (shoal_manager_replicas_desired - shoal_manager_replicas_running) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.service }} runs fewer tasks than desired"
+          description: "`shoal service explain {{ $labels.service }}` says why."
+
+      - alert: ShoalTaskMemoryHigh
+        expr: max by (service) (shoal_task_memory_bytes / shoal_task_memory_limit_bytes) > 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "a task of {{ $labels.service }} uses over 90% of its memory limit"
+          description: "`shoal service stats {{ $labels.service }}` shows the task."
+
+      - alert: ShoalTaskCpuThrottled
+        expr: max by (service) (rate(shoal_task_cpu_throttled_seconds_total[5m])) > 0.25
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "a task of {{ $labels.service }} is slowed by its CPU limit"
+          description: "Raise the limit, or add replicas."
+
+      - alert: ShoalBackupFails
+        expr: max by (name, step) (shoal_manager_backup_failures) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the {{ $labels.step }} of {{ $labels.name }} fails"
+          description: "`shoal status` on a manager names the cause."
+
+      # A first backup is always due at the leader's current time, which may be ahead of Prometheus's.
+      - alert: ShoalBackupOverdue
+        expr: time() - max by (name) (shoal_manager_backup_due_seconds) > -60
+        for: 60m
+        labels: { severity: warning }
+        annotations:
+          summary: "the backup of {{ $labels.name }} has been due for over an hour"
+          description: "`shoal backup ls` shows its last success."
+
+      - alert: ShoalStandbyNotReady
+        expr: max by (volume) (shoal_manager_standby_ready) == 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "the standby of {{ $labels.volume }} cannot take over"
+          description: "Its node is unreachable, or its first copy is incomplete."
+
+      - alert: ShoalStandbyStale
+        expr: max by (volume) (shoal_manager_standby_age_seconds - 3 * shoal_manager_standby_interval_seconds) > 60
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "the standby of {{ $labels.volume }} has missed several syncs"
+          description: "`shoal status` on a manager names the cause."
+
+      - alert: ShoalAddressDown
+        expr: max by (address) (shoal_manager_address_held) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "no node holds the floating IP {{ $labels.address }}"
+          description: "`shoal address ls` says why."
+
+      - alert: ShoalDiskNearlyFull
+        expr: shoal_disk_available_bytes / shoal_disk_size_bytes < 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} is over 90% full"
+          description: "`shoal system df` on that node shows what uses the space."
+
+      # Search domains make healthy services look up names that do not exist.
+      - alert: ShoalLookupsFail
+        expr: sum by (service, reason) (rate(shoal_dns_failures_total{reason!="not_found"}[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "DNS lookups of {{ $labels.service }} fail: {{ $labels.reason }}"
+          description: "For `denied`, check its egress allowlist. For `error`, check the hosts' resolvers."

@@ -213,3 +213,196 @@ tests:
             exp_annotations:
               summary: "requests of api to db are much slower than an hour ago"
               description: "`shoal top --requests db` on a manager shows them by task."
+
+  - interval: 1m
+    input_series:
+      - series: 'up{job="shoal", shoal_target="task", service_name="web"}'
+        values: "0x90"
+      - series: 'up{job="shoal", shoal_target="task", service_name="db"}'
+        values: "1x90"
+    alert_rule_test:
+      - { alertname: ShoalNodeNotScraped, eval_time: 10m, exp_alerts: [] }
+      - { alertname: ShoalTaskNotScraped, eval_time: 4m, exp_alerts: [] }
+      - alertname: ShoalTaskNotScraped
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, service_name: "web" }
+            exp_annotations:
+              summary: "a task of web cannot be scraped"
+              description: "`shoal status` on a manager names the cause."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_manager_replicas_desired{service="web"}'
+        values: "3x90"
+      - series: 'shoal_manager_replicas_running{service="web"}'
+        values: "2x90"
+      - series: 'shoal_manager_replicas_desired{service="asleep"}'
+        values: "0x90"
+      - series: 'shoal_manager_replicas_running{service="asleep"}'
+        values: "0x90"
+    alert_rule_test:
+      - { alertname: ShoalReplicasMissing, eval_time: 9m, exp_alerts: [] }
+      - alertname: ShoalReplicasMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, service: "web" }
+            exp_annotations:
+              summary: "web runs fewer tasks than desired"
+              description: "`shoal service explain web` says why."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_task_memory_bytes{service="web"}'
+        values: "95x90"
+      - series: 'shoal_task_memory_limit_bytes{service="web"}'
+        values: "100x90"
+      - series: 'shoal_task_memory_bytes{service="db"}'
+        values: "85x90"
+      - series: 'shoal_task_memory_limit_bytes{service="db"}'
+        values: "100x90"
+    alert_rule_test:
+      - { alertname: ShoalTaskMemoryHigh, eval_time: 9m, exp_alerts: [] }
+      - alertname: ShoalTaskMemoryHigh
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, service: "web" }
+            exp_annotations:
+              summary: "a task of web uses over 90% of its memory limit"
+              description: "`shoal service stats web` shows the task."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_task_cpu_throttled_seconds_total{service="web"}'
+        values: "0+30x90"
+      - series: 'shoal_task_cpu_throttled_seconds_total{service="db"}'
+        values: "0+6x90"
+    alert_rule_test:
+      - { alertname: ShoalTaskCpuThrottled, eval_time: 14m, exp_alerts: [] }
+      - alertname: ShoalTaskCpuThrottled
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, service: "web" }
+            exp_annotations:
+              summary: "a task of web is slowed by its CPU limit"
+              description: "Raise the limit, or add replicas."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_manager_backup_failures{name="rows@db", step="backup"}'
+        values: "2x90"
+      - series: 'shoal_manager_backup_failures{name="rows@db", step="test"}'
+        values: "0x90"
+    alert_rule_test:
+      - { alertname: ShoalBackupFails, eval_time: 14m, exp_alerts: [] }
+      - alertname: ShoalBackupFails
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, name: "rows@db", step: "backup" }
+            exp_annotations:
+              summary: "the backup of rows@db fails"
+              description: "`shoal status` on a manager names the cause."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_manager_backup_due_seconds{name="rows@db"}'
+        values: "0x90"
+      - series: 'shoal_manager_backup_due_seconds{name="files@web"}'
+        values: "86400x90"
+    alert_rule_test:
+      - { alertname: ShoalBackupOverdue, eval_time: 59m, exp_alerts: [] }
+      - alertname: ShoalBackupOverdue
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { severity: warning, name: "rows@db" }
+            exp_annotations:
+              summary: "the backup of rows@db has been due for over an hour"
+              description: "`shoal backup ls` shows its last success."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_manager_standby_ready{volume="rows"}'
+        values: "0x90"
+      - series: 'shoal_manager_standby_ready{volume="files"}'
+        values: "1x90"
+    alert_rule_test:
+      - { alertname: ShoalStandbyNotReady, eval_time: 29m, exp_alerts: [] }
+      - alertname: ShoalStandbyNotReady
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, volume: "rows" }
+            exp_annotations:
+              summary: "the standby of rows cannot take over"
+              description: "Its node is unreachable, or its first copy is incomplete."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_manager_standby_age_seconds{volume="rows"}'
+        values: "600x90"
+      - series: 'shoal_manager_standby_interval_seconds{volume="rows"}'
+        values: "10x90"
+      - series: 'shoal_manager_standby_age_seconds{volume="files"}'
+        values: "600x90"
+      - series: 'shoal_manager_standby_interval_seconds{volume="files"}'
+        values: "3600x90"
+    alert_rule_test:
+      - { alertname: ShoalStandbyStale, eval_time: 9m, exp_alerts: [] }
+      - alertname: ShoalStandbyStale
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, volume: "rows" }
+            exp_annotations:
+              summary: "the standby of rows has missed several syncs"
+              description: "`shoal status` on a manager names the cause."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_manager_address_held{address="192.0.2.100"}'
+        values: "0x90"
+      - series: 'shoal_manager_address_held{address="192.0.2.101", holder="a"}'
+        values: "1x90"
+    alert_rule_test:
+      - { alertname: ShoalAddressDown, eval_time: 1m, exp_alerts: [] }
+      - alertname: ShoalAddressDown
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: critical, address: "192.0.2.100" }
+            exp_annotations:
+              summary: "no node holds the floating IP 192.0.2.100"
+              description: "`shoal address ls` says why."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_disk_available_bytes{instance="a", path="/data"}'
+        values: "5x90"
+      - series: 'shoal_disk_size_bytes{instance="a", path="/data"}'
+        values: "100x90"
+      - series: 'shoal_disk_available_bytes{instance="b", path="/data"}'
+        values: "15x90"
+      - series: 'shoal_disk_size_bytes{instance="b", path="/data"}'
+        values: "100x90"
+    alert_rule_test:
+      - { alertname: ShoalDiskNearlyFull, eval_time: 9m, exp_alerts: [] }
+      - alertname: ShoalDiskNearlyFull
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a", path: "/data" }
+            exp_annotations:
+              summary: "/data on a is over 90% full"
+              description: "`shoal system df` on that node shows what uses the space."
+
+  - interval: 1m
+    input_series:
+      - series: 'shoal_dns_failures_total{service="web", reason="error"}'
+        values: "0+60x90"
+      - series: 'shoal_dns_failures_total{service="web", reason="not_found"}'
+        values: "0+60x90"
+    alert_rule_test:
+      - { alertname: ShoalLookupsFail, eval_time: 9m, exp_alerts: [] }
+      - alertname: ShoalLookupsFail
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, service: "web", reason: "error" }
+            exp_annotations:
+              summary: "DNS lookups of web fail: error"
+              description: "For `denied`, check its egress allowlist. For `error`, check the hosts' resolvers."

@@ -1,7 +1,9 @@
 //! The alerts and the dashboard for Prometheus and Grafana. A real Prometheus loads them and
-//! scrapes a real node.
+//! scrapes a real cluster.
 
-use crate::fixture::{Scene, cluster};
+mod one_job;
+
+use crate::fixture::{own_swarm, sh, sh_until};
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use shoal_tests::{Node, Outcome, patiently, provided, wait_for};
@@ -14,6 +16,20 @@ use std::{
 const ADDRESS: &str = "127.0.0.1:9090";
 /// Alerts whose expression is empty on a healthy, new cluster, even without the final comparison.
 const QUIET: [&str; 2] = ["ShoalServiceWithoutBackends", "ShoalCallsSlower"];
+
+/// Uses every feature that has a panel or an alert.
+const WORKLOAD: &str = r#"
+    shoal network create -d overlay mon-app; shoal http enable --ca own
+    create() { shoal service create -d --name "$@" shoal-web:1; }
+    create mon-data --mount src=rows,dst=/rows -l shoal.standby=5s -l shoal.backup=@daily
+    create mon-web --network mon-app --replicas 3
+    create mon-here --network mon-app --constraint node.hostname==node1
+    create mon-probe --network mon-app --constraint node.hostname==node1 -l shoal.metrics=80
+    create mon-api --network mon-app -l shoal.http.ports=80
+    create mon-site -l shoal.http.host=mon.internal
+    create mon-none -l shoal.http.host=none.internal --replicas 0
+    shoal address create 192.0.2.100
+    echo sesame >key; shoal backup enable --repository $REPOSITORY --password-file key"#;
 
 fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../control/shoal/monitoring")
@@ -78,32 +94,9 @@ impl<'a> Prometheus<'a> {
     }
 }
 
-/// The HTTP proxy, with the cluster's own CA. Dropping the value turns it off.
-struct Proxy<'a>(&'a Node);
-
-impl Proxy<'_> {
-    fn on(node: &Node) -> Proxy<'_> {
-        let proxy = Proxy(node);
-        node.shoal(&["http", "enable", "--ca", "own"]).unwrap().ok().unwrap();
-        proxy
-    }
-}
-
-impl Drop for Proxy<'_> {
-    fn drop(&mut self) {
-        self.0.shoal(&["http", "disable", "--certificates"]).ok();
-    }
-}
-
-/// Scrapes the node, and evaluates the alerts.
-fn configuration() -> String {
-    let rules = directory().join("alerts.yml").canonicalize().unwrap();
-    format!(
-        "global: {{ scrape_interval: 1s, evaluation_interval: 1s }}\n\
-         rule_files: [{}]\n\
-         scrape_configs:\n- job_name: shoal\n  static_configs: [{{ targets: ['127.0.0.1:9323'] }}]\n",
-        rules.display()
-    )
+/// Shortens the intervals of a configuration from `shoal metrics config`.
+fn hurried(configuration: &str) -> String {
+    format!("global: {{ evaluation_interval: 1s }}\n{}\n", configuration.replace("15s", "3s"))
 }
 
 /// Returns the expressions of the dashboard, with its variables replaced.
@@ -119,6 +112,12 @@ fn of_dashboard() -> Vec<(String, String)> {
             assert!(!expression.contains('$'), "an unknown variable: {expression}");
             found.push((panel["title"].as_str().unwrap().to_owned(), expression));
         }
+    }
+    for variable in dashboard["templating"]["list"].as_array().unwrap() {
+        let Some(query) = variable["query"]["query"].as_str() else { continue };
+        let arguments = query.strip_prefix("label_values(").unwrap().strip_suffix(')').unwrap();
+        let (selector, label) = arguments.rsplit_once(", ").unwrap();
+        found.push((query.to_owned(), format!("count by ({label}) ({selector})")));
     }
     found
 }
@@ -145,23 +144,20 @@ fn promtool_finds_the_alerts_right_and_they_fire_when_they_should() {
 }
 
 #[test]
-fn every_query_of_dashboard_and_alerts_is_answered_by_a_node_with_traffic() {
+fn every_query_of_dashboard_and_alerts_is_answered_by_a_cluster_with_traffic() {
     let Some(programs) = programs("dashboard and alerts, with a real Prometheus") else { return };
-    let cluster = cluster();
+    let cluster = own_swarm(2);
     let node = cluster.node(0);
-    let mut scene = Scene::on(&cluster);
-    scene.network("mon-app", &[]);
-    let here = format!("node.hostname=={}", node.name());
-    let options = ["--network", "mon-app", "--constraint", &here];
+    node.restart_daemon_with(&["--read-only-host=tcp://127.0.0.1:2375"]).unwrap();
+    sh_until(node, "shoal node ls", "Leader");
+    let job = sh(node, "shoal metrics config --plain --address 127.0.0.1");
+    let rules = directory().join("alerts.yml").canonicalize().unwrap();
+    let configuration = format!("{}rule_files: [{}]", hurried(&job), rules.display());
     let place = cluster.directory().join("prometheus");
-    let prometheus = Prometheus::start(&programs, node, &place, &configuration());
-    scene.begin("mon-web", 3, &["--network", "mon-app"], &[]);
-    scene.begin("mon-here", 1, &options, &[]);
-    scene.begin("mon-api", 1, &["--network", "mon-app", "--label", "shoal.http.ports=80"], &[]);
-    let probe = scene.service("mon-probe", 1, &options, &[]).remove(0);
-    let _proxy = Proxy::on(node);
-    scene.begin("mon-site", 1, &["--label", "shoal.http.host=mon.internal"], &[]);
-    scene.begin("mon-none", 0, &["--label", "shoal.http.host=none.internal"], &[]);
+    let prometheus = Prometheus::start(&programs, node, &place, &configuration);
+    sh(node, &format!("REPOSITORY={}/repository; {WORKLOAD}", cluster.directory().display()));
+    let probe = cluster.wait_for_tasks("mon-probe", 1, patiently()).unwrap().remove(0);
+    cluster.exec(&probe, "echo 'orders_total 1' >/www/metrics").unwrap().ok().unwrap();
     let ask = "for s in web here api; do timeout 5 wget -q -O /dev/null http://mon-$s/; done";
     let mut queries = Vec::new();
     wait_for("a series for every query", patiently() * 2, || {
@@ -172,7 +168,7 @@ fn every_query_of_dashboard_and_alerts_is_answered_by_a_node_with_traffic() {
             cluster.client(0).run(&curl)?.ok()?;
         }
         if queries.is_empty() {
-            ensure!(prometheus.series("up == 1")? == 1, "the node is not scraped yet");
+            ensure!(prometheus.series("up == 1")? == 3, "two nodes and a task are not scraped yet");
             queries = of_dashboard();
             queries.extend(of_alerts(&prometheus));
         }
@@ -185,6 +181,14 @@ fn every_query_of_dashboard_and_alerts_is_answered_by_a_node_with_traffic() {
             format!("{median}{{caller='mon-probe', service='mon-api'}}) < 5"),
             "shoal_request_errors_total{caller='mon-probe', service='mon-api'} < shoal_requests_total".into(),
             "shoal_requests_total{caller='outside', service='mon-site'} > 0".into(),
+            "sum(shoal_http_requests_total{service='mon-site@shoal', service_name='mon-site'})".into(),
+            "shoal_manager_replicas_desired{service_name='mon-web'} == 3".into(),
+            "shoal_manager_replicas_running{service_name='mon-none'} == 0".into(),
+            "shoal_manager_address_held{address='192.0.2.100', holder=~'node.'} == 1".into(),
+            "shoal_manager_standby_ready{service_name='mon-data'} == 1".into(),
+            "shoal_manager_standby_interval_seconds{service_name='mon-data'} == 5".into(),
+            "shoal_manager_backup_due_seconds{service_name='mon-data'} > time()".into(),
+            "0 < shoal_disk_available_bytes{instance='node2'} < shoal_disk_size_bytes".into(),
         ] {
             ensure!(prometheus.series(&pair)? == 1, "no series: {pair}");
         }
@@ -193,4 +197,15 @@ fn every_query_of_dashboard_and_alerts_is_answered_by_a_node_with_traffic() {
     .unwrap();
     // Makes sure that title, alerts and panels were found.
     assert!(queries.len() > 20, "{queries:?}");
+    // The load balancer also counts the HTTP proxy's own traffic.
+    for misnamed in ["service=~'mon-.*', service_name=''", "service_name!~'mon-.*|shoal-http|'"] {
+        let query = format!("{{__name__=~'shoal_.*', {misnamed}}}");
+        assert_eq!(prometheus.series(&query).unwrap(), 0, "{query}");
+    }
+    let rules = prometheus.get("/api/v1/rules").unwrap();
+    for group in rules["data"]["groups"].as_array().unwrap() {
+        for rule in group["rules"].as_array().unwrap() {
+            prometheus.series(rule["query"].as_str().unwrap()).unwrap();
+        }
+    }
 }
