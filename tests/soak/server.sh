@@ -4,6 +4,7 @@ set -e
 mkdir -p /site
 echo "$1" >/site/index.html
 echo "$1" >/site/vault
+echo "served{by=\"$1\"} 1" >/site/metrics
 httpd -p 80 -h /site
 httpd -p 81 -h /site
 set +e

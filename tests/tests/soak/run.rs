@@ -40,7 +40,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         settle(&world)?;
         upgrade_all(&world)?;
         workload::float(&world)?;
-        workload::prefer_near(&world)?;
+        workload::add_new_labels(&world)?;
         workload::fetch(&world)?;
         crate::ledger::deploy(&world)?;
         // So even a short run has both kinds of paths.

@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::{bail, ensure};
 use serde_json::json;
-use shoal_tests::wait_for;
+use shoal_tests::{scrape_all, wait_for};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, thread,
@@ -39,11 +39,26 @@ pub(crate) fn settle(world: &World) -> anyhow::Result<()> {
 
 fn is_settled(world: &World) -> anyhow::Result<()> {
     nodes(world)?;
+    // Before the status, because only a successful scrape ends the finding about failed ones.
+    scrapes(world)?;
     let findings = status::findings(world, world.manager())?;
     ensure!(findings.is_empty(), "the status has {findings:?}");
     containers(world, &tasks(world)?)?;
     clients(world)?;
     if world.wanted.lock().has_address { address(world) } else { Ok(()) }
+}
+
+fn scrapes(world: &World) -> anyhow::Result<()> {
+    if !world.wanted.lock().has_metrics {
+        return Ok(());
+    }
+    let socket = world.node(world.manager()).api_socket();
+    let pages = scrape_all(&socket)?;
+    let count = |metric: &str| pages.values().filter(|page| page.contains(metric)).count();
+    let found = [count("shoal_build_info{"), count("served{by=\"web\"} 1")];
+    let expected = [NODES, world.wanted.lock().replicas];
+    ensure!(found == expected, "{found:?} nodes and tasks are scraped, not {expected:?}");
+    Ok(())
 }
 
 fn address(world: &World) -> anyhow::Result<()> {

@@ -28,6 +28,7 @@ pub(crate) struct Wanted {
     pub(crate) has_extra: bool,
     pub(crate) has_address: bool,
     pub(crate) has_fetcher: bool,
+    pub(crate) has_metrics: bool,
     /// The rows of the database on a bind mount, once it is deployed.
     pub(crate) ledger_rows: Option<u32>,
 }
@@ -42,6 +43,7 @@ impl Wanted {
             has_extra: false,
             has_address: false,
             has_fetcher: false,
+            has_metrics: false,
             ledger_rows: None,
         }
     }
@@ -100,11 +102,14 @@ pub(crate) fn deploy(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes callers prefer near tasks, and has their calls counted. The stack file lacks these labels,
-/// which earlier versions reject.
-pub(crate) fn prefer_near(world: &World) -> anyhow::Result<()> {
+/// Adds the labels that the stack file lacks, because earlier versions reject them.
+pub(crate) fn add_new_labels(world: &World) -> anyhow::Result<()> {
+    world.insist(
+        "service update -d --label-add shoal.lb.prefer=near --label-add shoal.metrics=81 shop_web",
+    )?;
+    world.wanted.lock().has_metrics = true;
     world.insist("service update -d --label-add shoal.update.verify=true shop_caller")?;
-    world.insist("service update -d --label-add shoal.lb.prefer=near shop_web").map(drop)
+    Ok(())
 }
 
 /// Adds the floating address, once all nodes have this version.

@@ -10,8 +10,8 @@ use crate::{
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use shoal_tests::{
-    Cluster, Page, Recording, RunningTask, WEB_IMAGE, metric_series, nslookup, patiently, wait_for,
-    web_image,
+    Cluster, Page, Recording, RunningTask, WEB_IMAGE, metric_series, nslookup, patiently,
+    scrape_all, wait_for, web_image,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -329,11 +329,34 @@ impl Demo<'_> {
         Ok(())
     }
 
+    /// Makes the requests of the Prometheus job. Returns the pages by target.
+    fn scrape(&self, stage: &mut Stage) -> anyhow::Result<BTreeMap<String, String>> {
+        let manager = self.cluster.node(0);
+        let script = "echo 'orders_total 42' >/www/metrics";
+        stage.command("probe", script);
+        self.cluster.exec(&self.probe, script)?.ok()?;
+        let label = ["service", "update", "-d", "--label-add", "shoal.metrics=80", "probe"];
+        stage.docker(manager, &label)?;
+        stage.command(manager.name(), "shoal metrics config");
+        stage.show(&manager.shoal(&["metrics", "config"])?.ok()?);
+        stage.command(manager.name(), "GET /shoal/metrics/targets, and then each target");
+        let pages = wait_for("all targets", patiently(), || scrape_all(&manager.api_socket()))?;
+        for (target, page) in &pages {
+            let first = page.lines().find(|line| !line.starts_with('#'));
+            stage.show(&format!("{target}: {}", first.context("a page is empty")?));
+        }
+        ensure!(pages.len() == 4, "the targets are {:?}", pages.keys());
+        ensure!(pages.values().any(|page| page == "orders_total 42\n"), "the task is missing");
+        stage.tick("three nodes and the labelled task are scraped through one manager");
+        Ok(pages)
+    }
+
     fn metrics(&self) -> anyhow::Result<()> {
-        let mut stage = Stage::start(7, "Every node counts what it balances");
+        let mut stage =
+            Stage::start(7, "Every node counts what it balances, and one job scrapes all");
+        let pages = self.scrape(&mut stage)?;
         let node = self.cluster.node(self.probe.node);
-        stage.command(node.name(), "curl http://127.0.0.1:9323/metrics");
-        let text = node.metrics()?;
+        let text = pages.get(node.name()).context("the probe's node is not a target")?;
         let lines = text.lines().filter(|line| line.starts_with(CONNECTIONS));
         stage.show(&lines.collect::<Vec<_>>().join("\n"));
         let (sent, counted) = (self.sent, self.counted);

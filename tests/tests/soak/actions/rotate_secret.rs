@@ -2,7 +2,7 @@
 
 use crate::{
     plan::Dice,
-    workload::{DEPLOY_SHOP, prefer_near},
+    workload::{DEPLOY_SHOP, add_new_labels},
     world::World,
 };
 use std::fs;
@@ -12,5 +12,5 @@ pub(super) fn run(world: &World, dice: &mut Dice) -> anyhow::Result<()> {
     world.wanted.lock().password = password;
     fs::write(world.file("password"), password.to_string())?;
     world.insist(DEPLOY_SHOP)?;
-    prefer_near(world)
+    add_new_labels(world)
 }
