@@ -253,7 +253,35 @@ fn endpoint<'a>(
             }
         }
     }
+    if has_second_name(&service.spec) {
+        add_second_vips(state, &had.second_vips, pools, &mut given);
+    }
     given
+}
+
+fn has_second_name(spec: &docker::ServiceSpec) -> bool {
+    spec.labels.as_ref().is_some_and(|labels| labels.contains_key(shoal_labels::SECOND_NAME))
+}
+
+/// Gives the second name a VIP on each network that has names.
+fn add_second_vips(
+    state: &State,
+    had: &[NetAddresses],
+    pools: &mut Pools<'_>,
+    given: &mut EndpointState,
+) {
+    let ingress = state.ingress().map(|network| &network.id);
+    let networks = given.vips.iter().map(|vip| &vip.network_id);
+    for network in networks.filter(|network| Some(*network) != ingress) {
+        let kept = had.iter().find(|vip| vip.network_id == *network).cloned();
+        match kept.or_else(|| pools.take(network, Vec::new())) {
+            Some(vip) => given.second_vips.push(vip),
+            None => {
+                let why = exhausted(state, network);
+                given.err = format!("no virtual address for the second name: {why}");
+            }
+        }
+    }
 }
 
 /// Allocates the addresses of a new task, which is then `Pending`. If something is missing, the

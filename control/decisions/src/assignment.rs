@@ -16,6 +16,7 @@ use shoal_model::{
     ServiceOptions, State, TableNetwork, TablePeer, TableService, TableTask, TableTrust, Task,
     TaskState, TaskStatus, TaskTimes, Timestamp, TrustedSubnets, attachments,
     bugs::{self, Bug},
+    checks::SECOND_VIPS_OPTION,
     needs, node_options, stack_in,
 };
 use std::{
@@ -353,6 +354,7 @@ fn services(state: &State, joined: &BTreeSet<&str>) -> Vec<TableService> {
             node_id: node_id.clone(),
             serving: is_backend(state, task),
             ended: task.status.state.is_terminal(),
+            admission: Default::default(),
             networks,
         });
     }
@@ -404,6 +406,7 @@ fn service_of(
             node_id: node.to_owned(),
             serving: true,
             ended: false,
+            admission: Default::default(),
             networks,
         }],
     }
@@ -424,7 +427,13 @@ pub(crate) fn ports_and_options(
     let mut options = node_options(&service.spec, &networks);
     options.extend(ports.option());
     options.extend(stack_networks(state, service).map(|ids| (STACK_NETWORKS_OPTION.into(), ids)));
+    options.extend(second_vips(service).map(|json| (SECOND_VIPS_OPTION.into(), json)));
     (ports.open, options)
+}
+
+fn second_vips(service: &Service) -> Option<String> {
+    let vips = &service.endpoint.as_ref()?.second_vips;
+    if vips.is_empty() { None } else { serde_json::to_string(vips).ok() }
 }
 
 /// Ids of a service's networks that belong to its stack, with commas between.

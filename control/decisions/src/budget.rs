@@ -155,7 +155,7 @@ fn demand(state: &State, spec: &docker::ServiceSpec) -> Demand {
     let tasks = networks.iter().map(|n| 1 << (32 - n.subnet.prefix())).fold(wanted, u64::min);
     let options =
         ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()));
-    let vips = u64::from(uses_vip(spec));
+    let vips = u64::from(uses_vip(spec)) + u64::from(options.second_name().is_some());
     // A canary's tasks are also backends of another service.
     let backends = tasks * (vips + u64::from(options.canary.is_some()));
     // A node has these once, so they count for the first network alone.

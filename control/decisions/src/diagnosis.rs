@@ -7,6 +7,7 @@
 //! | `versions` | nodes of different versions |
 //! | `reports` | disks, clocks, certificates, paths and ejected tasks, which only the nodes know |
 //! | `unanswering` | running tasks that are frozen, and ports at which no task accepts connections |
+//! | `checks` | readiness checks that no task or too many tasks pass, or that do not work |
 //! | `requests` | routes and services whose requests all fail |
 //! | `returns` | nothing: it removes from the reports what a node's absence has caused |
 //! | `oom_kills` | running containers whose processes are killed for lack of memory |
@@ -25,6 +26,7 @@
 //! | `explanation` | one service |
 
 mod binds;
+mod checks;
 mod explanation;
 mod firewall;
 mod fixed_addresses;
@@ -90,6 +92,7 @@ pub fn cluster_status_at(
 ) -> ClusterStatus {
     let mut findings = reports::findings(state, health, wall);
     findings.extend(unanswering::findings(state, health, |_| true));
+    findings.extend(checks::findings(state, health, |_| true));
     findings.extend(ports::findings(state, |_| true));
     findings.extend(labels::findings(state));
     findings.extend(fixed_addresses::findings(state));

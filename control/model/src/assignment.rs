@@ -188,6 +188,12 @@ pub struct TableService {
 }
 
 impl TableService {
+    /// The VIPs of its second name on the node's networks.
+    pub fn second_vips(&self) -> impl Iterator<Item = &NetAddresses> {
+        let all = self.options.second_vips.iter();
+        all.filter(|second| self.vips.iter().any(|vip| vip.network_id == second.network_id))
+    }
+
     /// Whether it stands for a single container, which is on a network of the cluster and belongs
     /// to no service.
     pub fn is_container(&self) -> bool {
@@ -217,6 +223,9 @@ pub struct TableTask {
     /// Whether its container has ended. Managers of earlier versions never say so.
     #[serde(default)]
     pub ended: bool,
+    /// The effect of its readiness checks. Each node fills this in itself.
+    #[serde(skip)]
+    pub admission: crate::checks::Admission,
     /// Its addresses on the node's networks.
     pub networks: Vec<NetAddresses>,
 }

@@ -232,6 +232,8 @@ pub enum BackendState {
     Ejected,
     /// The task gets no new connections and still has open ones.
     Draining,
+    /// The task runs, but its readiness check keeps new connections away.
+    Withdrawn,
     /// The task gets no connections: it starts, is unhealthy, or stops.
     #[default]
     Out,
@@ -239,8 +241,13 @@ pub enum BackendState {
 
 impl BackendState {
     /// All states.
-    pub const ALL: [BackendState; 4] =
-        [BackendState::Serving, BackendState::Ejected, BackendState::Draining, BackendState::Out];
+    pub const ALL: [BackendState; 5] = [
+        BackendState::Serving,
+        BackendState::Ejected,
+        BackendState::Draining,
+        BackendState::Withdrawn,
+        BackendState::Out,
+    ];
 
     /// Its name in the API.
     pub fn as_str(self) -> &'static str {
@@ -248,6 +255,7 @@ impl BackendState {
             BackendState::Serving => "serving",
             BackendState::Ejected => "ejected",
             BackendState::Draining => "draining",
+            BackendState::Withdrawn => "withdrawn",
             BackendState::Out => "out",
         }
     }

@@ -354,8 +354,9 @@ fn rename(
     }
 }
 
-fn vips(service: Option<&Service>) -> &[NetAddresses] {
-    service.and_then(|s| s.endpoint.as_ref()).map_or(&[], |endpoint| &endpoint.vips)
+fn vips(service: Option<&Service>) -> Vec<&NetAddresses> {
+    let endpoint = service.into_iter().flat_map(|service| &service.endpoint);
+    endpoint.flat_map(|endpoint| endpoint.vips.iter().chain(&endpoint.second_vips)).collect()
 }
 
 /// Addresses of a node's single containers.

@@ -78,6 +78,16 @@ pub enum Fault {
     PacketLoss,
     /// A task refuses connections or does not answer, again and again.
     BackendEjected,
+    /// No running task of a service passes its readiness check.
+    NoTaskReady,
+    /// Several tasks pass a readiness check that only one may pass.
+    SeveralPrimaries,
+    /// A task's readiness check hangs or flaps.
+    CheckUnstable,
+    /// A node gets no results of another node's readiness checks.
+    CheckUnreachable,
+    /// A node's version ignores readiness checks.
+    CheckIgnored,
     /// The kernel kills processes of a running container for lack of memory.
     OomKill,
     /// A task's metrics endpoint fails whenever Prometheus scrapes it.

@@ -15,6 +15,7 @@ mod bans;
 pub mod binds;
 pub mod bugs;
 mod call;
+pub mod checks;
 mod claims;
 mod clients;
 mod comparable;

@@ -42,6 +42,9 @@ pub struct NodeHealth {
     /// Ports of services at which no task accepts this node's connections.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failing_ports: Vec<FailingPort>,
+    /// Problems with the readiness checks of the services that it balances.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub checks: Vec<crate::checks::CheckProblem>,
     /// Its tasks whose processes have been standing still.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub frozen: Vec<FrozenTask>,

@@ -223,6 +223,9 @@ pub struct NodeDescription {
     /// Whether it asks other nodes which connections are their proxies', and tells them of its own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_drains: bool,
+    /// Whether it runs and obeys readiness checks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_checks: bool,
     /// Whether it enforces bans, and as a manager keeps them.
     ///
     /// Every release since 0.3.0 sets this, `knows_http` and `knows_moves`. The leader still checks
@@ -461,6 +464,9 @@ pub struct NetAddresses {
 pub struct EndpointState {
     /// Virtual addresses, one entry per network (none with endpoint mode `dnsrr`).
     pub vips: Vec<NetAddresses>,
+    /// Virtual addresses of the service's second name, if it has one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub second_vips: Vec<NetAddresses>,
     /// Published ports (`ingress` mode).
     #[serde(with = "crate::port_ranges::list")]
     pub ports: Vec<PublishedPort>,

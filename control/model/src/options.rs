@@ -12,7 +12,10 @@ mod limited;
 pub use limited::Limited;
 
 use crate::{
-    ALLOW_CLIENTS, ClientPolicy, DENY_CLIENTS, docker, http::REACHES,
+    ALLOW_CLIENTS, ClientPolicy, DENY_CLIENTS, NetAddresses,
+    checks::{Checks, SECOND_VIPS_OPTION},
+    docker,
+    http::REACHES,
     network_requests::protocol_number,
 };
 use limited::is_limited;
@@ -161,6 +164,16 @@ pub struct ServiceOptions {
     /// Set if the nearest tasks are preferred: the load of each at which traffic spills over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub near_limit: Option<u16>,
+    /// Whether tasks must pass a readiness check. This is set even if this version cannot read the
+    /// check, so that unchecked tasks get no traffic.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_checked: bool,
+    /// Its readiness checks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checks: Option<Box<Checks>>,
+    /// The VIPs of its second name, on all its networks. Only nodes have them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub second_vips: Vec<NetAddresses>,
     /// How clients' packets get from node to node.
     pub transport: Transport,
     /// The service whose connections it shares.
@@ -255,6 +268,7 @@ impl ServiceOptions {
             }
             options.set(label, value)?;
         }
+        options.checks = Checks::parse(&|name| labels.get(name).copied())?.map(Box::new);
         let is_no_canary = options.canary.as_ref().is_none_or(|canary| canary.of.is_empty());
         let alone = [
             (AFFINITY_TIMEOUT, concat!(name!(AFFINITY), "=client-ip"), options.affinity.is_none()),
@@ -281,6 +295,11 @@ impl ServiceOptions {
         options.canary = options.canary.filter(|canary| !canary.of.is_empty());
         let networks = labels.get(STACK_NETWORKS_OPTION).into_iter().flat_map(|ids| ids.split(','));
         options.stack_networks = networks.map(str::to_owned).collect();
+        let checks = Checks::parse(&|name| labels.get(name).map(String::as_str));
+        options.checks = checks.unwrap_or_default().map(Box::new);
+        if let Some(json) = labels.get(SECOND_VIPS_OPTION) {
+            options.second_vips = serde_json::from_str(json).unwrap_or_default();
+        }
         let bound = labels.get(crate::port_addresses::BOUND_OPTION);
         options.bound = bound.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
         options
@@ -328,6 +347,7 @@ impl ServiceOptions {
                 let limit = limit.ok_or_else(|| refused(SPILL_AT, "an integer from 1 to 65535"))?;
                 self.near_limit = self.near_limit.and(Some(limit));
             }
+            shoal_labels::CHECK => self.is_checked = true,
             TRANSPORT => {
                 self.transport = match word.as_str() {
                     "tunnel" => Transport::Tunnel,
@@ -400,6 +420,11 @@ impl ServiceOptions {
         let of = self.canary.iter().map(|canary| (CANARY_OF, canary.of.as_str()));
         let allowed = allowed.filter(|name| !name.starts_with(crate::GUEST_PREFIX));
         of.chain(allowed.map(|name| (ALLOW_FROM, name.as_str())))
+    }
+
+    /// The name of the tasks that pass the second check.
+    pub fn second_name(&self) -> Option<&str> {
+        Some(&self.checks.as_ref()?.second.as_ref()?.name)
     }
 
     /// Whether the programs need to know the service of each of its callers.
@@ -507,7 +532,7 @@ pub fn node_options(spec: &docker::ServiceSpec, networks: &[&str]) -> BTreeMap<S
 }
 
 /// The text, if it is a valid name of a service.
-fn service_name(text: &str) -> Option<&str> {
+pub(crate) fn service_name(text: &str) -> Option<&str> {
     let known = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     (!text.is_empty() && text.len() <= 63 && text.chars().all(known)).then_some(text)
 }

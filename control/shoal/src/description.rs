@@ -89,6 +89,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         knows_bans: true,
         knows_sharing: true,
         knows_drains: true,
+        knows_checks: true,
         other_addr: None,
         knows_call_backs: true,
         knows_http: true,

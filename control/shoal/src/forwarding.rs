@@ -9,9 +9,9 @@ use shoal_api::{Swarm, Tunnel, serve_connection};
 use shoal_common::{boxed, spawn};
 use shoal_feature_registration::Contact;
 use shoal_identity::{Dialer, NodeCertificate};
-use shoal_model::{AssignedTask, Overlay};
+use shoal_model::{AssignedTask, Overlay, checks::NodeResults};
 use shoal_network::Ends;
-use shoal_node_server::{Connection, KnownManagers, NodeApi, NodeDrains, NodePaths};
+use shoal_node_server::{Connection, KnownManagers, NodeApi, NodeDrains, NodePaths, NodeReadiness};
 use std::sync::{Arc, OnceLock, Weak};
 
 const STARTING: &str = "its daemon is starting";
@@ -73,6 +73,12 @@ impl NodePaths for ForwardedApi {
         let (_, membership) = self.started.get().ok_or(STARTING)?;
         let membership = membership.upgrade().ok_or("its daemon is shutting down")?;
         membership.overlay(true).await.map_err(|error| error.message)
+    }
+}
+
+impl NodeReadiness for ForwardedApi {
+    fn results(&self) -> Option<tokio::sync::watch::Receiver<NodeResults>> {
+        Some(self.started.get()?.1.upgrade()?.member()?.agent.check_results())
     }
 }
 

@@ -6,7 +6,7 @@ pub(crate) use edge::prefix;
 
 use crate::{
     LbTable, TableError, TaskIndexes,
-    ids::{Claimant, Ids},
+    ids::{Claimant, Ids, VipName},
     port_tasks,
     segments::{Segments, add_segments},
     services::Services,
@@ -151,7 +151,10 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
         }
     }
     for vip in &table.vips {
-        add_vip(&mut c, &mut ids, vip, &services)?;
+        add_vip(&mut c, &mut ids, vip, VipName::Main, &services)?;
+    }
+    for vip in &table.second_vips {
+        add_vip(&mut c, &mut ids, vip, VipName::Second, &services)?;
     }
     for task in &table.ingress_tasks {
         let refused = TableError::IngressKey { task: task.task.clone(), key: task.key };
@@ -172,7 +175,7 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
         }
     }
     add_ports(&mut c, &mut ids, &table.ports, &services)?;
-    add_host_ports(&mut c, &mut ids, &table.host_ports)?;
+    add_host_ports(&mut c, &mut ids, &table.host_ports, &table.withdrawn)?;
     proxies::add(&mut c, &mut ids, table)?;
     add_port_addresses(&mut c, table);
     edge::add(&mut c, table);
@@ -222,15 +225,11 @@ fn add_vip<'a>(
     c: &mut Contents,
     ids: &mut Ids<'a>,
     vip: &'a VipEntry,
+    name: VipName,
     services: &Services<'a>,
 ) -> Result<(), TableError> {
     let network = ids.network(&vip.network)?;
-    // A service may have an IPv4 and an IPv6 VIP on one network. Each needs slots of its own, so
-    // the IPv6 VIP gets another service id. The programs use that id only as a part of keys.
-    let service = match vip.address {
-        IpAddr::V4(_) => ids.service(&vip.service)?,
-        IpAddr::V6(_) => ids.service(format!("{}/6", vip.service))?,
-    };
+    let service = ids.service(name.service_id(&vip.service, vip.address.is_ipv6()))?;
     ids.claim(vip.address, Claimant::Service(&vip.service))?;
     if !ids.vips.insert((service, network)) {
         return Err(TableError::VipTwice {
@@ -239,7 +238,7 @@ fn add_vip<'a>(
         });
     }
     let local = |address: IpAddr| c.endpoints.get(&address.into()).is_some_and(|e| e.ifindex != 0);
-    let (backends, choice) = services.slots(vip, local);
+    let (backends, choice) = services.slots(vip, name, local);
     let mut first = BackendGroup::default();
     for (slot, backend) in (0..).zip(&backends) {
         if backend.address.is_ipv4() != vip.address.is_ipv4() {
@@ -383,6 +382,7 @@ fn add_host_ports<'a>(
     c: &mut Contents,
     ids: &mut Ids<'a>,
     ports: &'a [HostPortEntry],
+    withdrawn: &BTreeSet<String>,
 ) -> Result<(), TableError> {
     let fewer = "publish fewer ports on this node";
     check("ports published on this node only", ports.len(), MAX_HOST_PORTS, fewer)?;
@@ -419,7 +419,10 @@ fn add_host_ports<'a>(
         }
         for port in ports {
             let range = port.address.map_or(0, |on| port_address(&on.into()) % ADDRESS_KEYS);
-            let value = host_port(c, ids, port, range)?;
+            let mut value = host_port(c, ids, port, range)?;
+            if withdrawn.contains(&port.task) {
+                value.backends = 0;
+            }
             let addresses = match port.address {
                 _ if alone => vec![0],
                 Some(address) => vec![port_address(&address.into())],

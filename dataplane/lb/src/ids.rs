@@ -8,6 +8,32 @@ use std::{
     net::IpAddr,
 };
 
+/// The name of a service to which a VIP belongs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum VipName {
+    Main,
+    Second,
+}
+
+impl VipName {
+    /// A service may have a VIP for each name and address family on one network. Each needs its
+    /// own slots, and so its own service ID in the maps.
+    pub(crate) fn service_id(self, service: &str, is_v6: bool) -> Cow<'_, str> {
+        match (self, is_v6) {
+            (VipName::Main, false) => service.into(),
+            (VipName::Main, true) => format!("{service}/6").into(),
+            (VipName::Second, false) => format!("{service}/second").into(),
+            (VipName::Second, true) => format!("{service}/second/6").into(),
+        }
+    }
+}
+
+/// All hashes that stand for a service in the maps.
+pub fn service_hashes(service: &str) -> impl Iterator<Item = u64> {
+    let names = [VipName::Main, VipName::Second].into_iter();
+    names.flat_map(move |name| [false, true].map(|is_v6| id(&name.service_id(service, is_v6))))
+}
+
 /// Kinds of objects. Within one kind all hashes must differ.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Kind {

@@ -76,6 +76,7 @@ pub use firewall::{has_kill_switch, probe_firewall};
 pub use flows::{FlowSettings, FlowSweeper, FlowTimeout, FlowUsage, parse_flows};
 pub use heap::trim_heap;
 pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, problems};
+pub use ids::service_hashes;
 pub use incremental::incremental;
 pub use lb::{Lb, LbConfig, Seen};
 pub use loopback::attach_to_loopback;

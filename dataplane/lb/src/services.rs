@@ -1,6 +1,7 @@
 //! The services of a table and their options. Pure.
 use crate::{
     LbTable, ServiceEntry,
+    ids::VipName,
     port_tasks::PortShare,
     shares::{Backends, subsets, weights},
     table::{BackendEntry, PortEntry, VipEntry},
@@ -49,6 +50,7 @@ impl<'a> Services<'a> {
     pub(crate) fn slots(
         &self,
         vip: &'a VipEntry,
+        name: VipName,
         is_local: impl Fn(IpAddr) -> bool,
     ) -> (Vec<&'a BackendEntry>, Option<Choice>) {
         let service = self.get(&vip.service).filter(|service| service.has_options());
@@ -72,7 +74,8 @@ impl<'a> Services<'a> {
         let mut of_subsets = vec![sorted(vip)];
         let mut canaries = Vec::new();
         // The managers refuse services with more canaries.
-        for canary in service.canaries.iter().take(MAX_SUBSETS - 1) {
+        let max_canaries = if name == VipName::Main { MAX_SUBSETS - 1 } else { 0 };
+        for canary in service.canaries.iter().take(max_canaries) {
             let there = self.vips.get(&key(&canary.service, vip)).copied();
             let backends = there.map_or_else(Vec::new, sorted);
             canaries.push((canary.weight, !backends.is_empty()));

@@ -1,7 +1,7 @@
 //! The desired state, in the cluster's terms.
 use crate::{DirectTable, SegmentEntry, ServiceEntry};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
 };
@@ -18,6 +18,8 @@ pub struct LbTable {
     pub callers: Vec<Caller>,
     /// Services' virtual addresses on the node's networks.
     pub vips: Vec<VipEntry>,
+    /// VIPs of services' second names. They have their service's options, but no canaries.
+    pub second_vips: Vec<VipEntry>,
     /// Ports published through the routing mesh.
     pub ports: Vec<PortEntry>,
     /// Tasks of services with published ports and of their canaries, on all nodes.
@@ -26,6 +28,8 @@ pub struct LbTable {
     pub services: Vec<ServiceEntry>,
     /// Ports published on this node only. At their addresses they come before the routing mesh.
     pub host_ports: Vec<HostPortEntry>,
+    /// IDs of the tasks whose `host_ports` refuse new connections, and keep the open ones.
+    pub withdrawn: BTreeSet<String>,
     /// Subnets of all networks. A container's packets to its own subnet never leave the cluster.
     pub subnets: Vec<Subnet>,
     /// The networks that have containers on this node.

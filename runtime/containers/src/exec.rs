@@ -87,11 +87,8 @@ impl Runtime {
 
     /// Like [`Runtime::exec`], for a health probe. Whatever it starts ends with it, and it ends when
     /// the session is dropped.
-    pub(crate) async fn exec_probe(
-        &self,
-        id: &str,
-        spec: ExecSpec,
-    ) -> Result<ExecSession, RuntimeError> {
+    #[boxed]
+    pub async fn exec_probe(&self, id: &str, spec: ExecSpec) -> Result<ExecSession, RuntimeError> {
         self.start_process(id, spec, true).await
     }
 

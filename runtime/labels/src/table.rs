@@ -87,6 +87,22 @@ labels! {
         REBALANCE "shoal.rebalance" [Service Cluster] PLAIN Words(&["true", "once", "false"]), "`false`",
             "running tasks [move to emptier nodes](../operate/maintenance.md#rebalance-tasks)";
     }
+    "readiness" {
+        CHECK "shoal.lb.check" [Service] GUARD Form("`http:PORT/PATH`, `tcp:PORT` or `cmd:COMMAND`"), "none",
+            "only tasks that pass this [readiness check](../network/readiness-checks.md) get traffic; the others keep running";
+        CHECK_INTERVAL "shoal.lb.check.interval" [Service] PLAIN Form("`100ms` to `1m`"), "`1s`",
+            "how often each task is checked";
+        CHECK_TIMEOUT "shoal.lb.check.timeout" [Service] PLAIN Form("`100ms` to `1m`"), "`3s`",
+            "a check that takes longer fails";
+        CHECK_CLOSE "shoal.lb.check.close" [Service] PLAIN Form("up to 32 ports, such as `5432,6432`"), "none",
+            "clients' TCP connections to these ports are closed when a task is withdrawn";
+        CHECK_SINGLE "shoal.lb.check.single" [Service] GUARD FLAG, "`false`",
+            "only one task may pass; while several do, none gets new connections";
+        SECOND_NAME "shoal.lb.second-name" [Service] PLAIN Form("a name, such as `db-read`"), "none",
+            "a DNS name with its own VIP, which leads to the tasks that pass `second-check`";
+        SECOND_CHECK "shoal.lb.second-check" [Service] PLAIN Form("as `shoal.lb.check`"), "none",
+            "the check for `second-name`";
+    }
     "routes" {
         HTTP_HOST "shoal.http.host" [Service Container] PLAIN Form("up to 100 names, such as `shop.example,*.shop.example`"), "none",
             "requests for them go to the service's tasks";

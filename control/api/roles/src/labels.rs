@@ -24,6 +24,13 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | PREFER_LOCAL
         | PREFER
         | SPILL_AT
+        | CHECK
+        | CHECK_INTERVAL
+        | CHECK_TIMEOUT
+        | CHECK_CLOSE
+        | CHECK_SINGLE
+        | SECOND_NAME
+        | SECOND_CHECK
         | CANARY_WEIGHT
         | CANARY_HEADER
         | TRANSPORT

@@ -618,3 +618,26 @@ fn a_node_local_network_takes_no_subnet_from_the_pools() {
         world.network_with(&name, &subnet.to_string(), |n| n.spec.driver.clone_from(&spec.driver));
     }
 }
+
+#[test]
+fn a_second_name_holds_its_own_vip_as_long_as_its_label_exists() {
+    let mut world = World::new();
+    world.node("n1");
+    world.network("app", "10.0.1.0/24");
+    world.service("db", 1, &["app"], |spec| {
+        spec.labels = Some([("shoal.lb.second-name".to_owned(), "read".to_owned())].into());
+    });
+    world.run();
+    let endpoint = world.of("db").endpoint.clone().unwrap();
+    let second = endpoint.second_vips[0].v4;
+    let is_held =
+        |world: &World| world.state.addresses_held("net-app").unwrap().contains_key(&second);
+    assert_ne!(second, endpoint.vips[0].v4);
+    world.scale("db", 3);
+    world.run();
+    assert_eq!(world.of("db").endpoint, Some(endpoint));
+    assert!(is_held(&world));
+    world.set_service("db", |service| service.spec.labels = None);
+    world.run();
+    assert!(!is_held(&world));
+}

@@ -118,6 +118,7 @@ fn service(rows: &[&Row]) -> Option<TableService> {
         node_id: rows[0].node_id.clone(),
         serving: rows[0].serving,
         ended: rows[0].ended,
+        admission: Default::default(),
         networks: rows.iter().map(|row| row.at.clone()).collect(),
     };
     Some(TableService {

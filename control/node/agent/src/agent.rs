@@ -6,6 +6,7 @@
 //! [`Agent::shutdown`] ends them all. Containers, traffic and DNS continue without them.
 use crate::{
     bans,
+    checks::ResultFetcher,
     dispatch::dispatch,
     follower,
     health::{HealthMonitor, HealthSources},
@@ -224,6 +225,8 @@ impl Agent {
         }));
         tasks.spawn(supervised("flows", named, |(plane, name)| plane.publish_flows(name)));
         follower::run_plane(&mut tasks, &plane, http);
+        let fetcher = ResultFetcher::new(&plane, &session_config);
+        tasks.spawn(supervised("readiness results", fetcher, ResultFetcher::run));
         let node_plane = Arc::clone(&config.plane);
         tasks.spawn(supervised("addresses", node_plane, NodePlane::free_addresses));
         tasks.spawn(supervised(
@@ -339,6 +342,11 @@ impl Agent {
     pub async fn identify(&self, asker: &str, connections: &[Ends]) -> Option<Vec<bool>> {
         self.context.plane.has_table().then_some(())?;
         Some(self.context.plane.identify(Some(asker), connections).await)
+    }
+
+    /// Follows the results of this node's readiness checks.
+    pub fn check_results(&self) -> watch::Receiver<shoal_model::checks::NodeResults> {
+        self.context.plane.own_check_results()
     }
 
     /// The last assignment received.

@@ -6,6 +6,7 @@
 use crate::{
     assembler::{AssignmentAssembler, AssignmentUpdate},
     bans,
+    checks::ResultFetcher,
     http::{self, HttpCopy},
     owner_watch::OwnerWatch,
     removed::with_policies,
@@ -88,6 +89,8 @@ impl Follower {
             follower.apply(received)
         }));
         if let Some(config) = config.session {
+            let fetcher = ResultFetcher::new(&plane, &config);
+            tasks.spawn(supervised("readiness results", fetcher, ResultFetcher::run));
             let session = Session { config, handler: follower, state: watch::Sender::default() };
             tasks.spawn(boxed(session.run()));
         }
@@ -262,6 +265,7 @@ mod tests {
             node_id: node.into(),
             serving,
             ended: false,
+            admission: Default::default(),
             networks: vec![],
         };
         let service = TableService {

@@ -154,6 +154,10 @@ impl HealthMonitor {
             let present = self.faulty_paths(now);
             reading.paths.retain(|path| present.iter().any(|other| is_same(other, path)));
         }
+        if !reading.checks.is_empty() {
+            let present = plane.check_problems();
+            reading.checks.retain(|one| present.iter().any(|other| other.is_same(one)));
+        }
         if !reading.frozen.is_empty() {
             let present = frozen_tasks(runtime, now);
             reading.frozen.retain(|one| present.iter().any(|other| other.task == one.task));
@@ -219,6 +223,7 @@ impl HealthMonitor {
             plain: plane.plain_health(),
             ejected,
             failing_ports: ports.unwrap_or_default(),
+            checks: plane.check_problems(),
             frozen: frozen_tasks(&self.sources.runtime, now),
             data_plane_failed_since: Some(now).filter(|_| !data_plane_error.is_empty()),
             data_plane_error,
@@ -334,6 +339,7 @@ fn keep_times(reading: &mut NodeHealth, before: &NodeHealth) {
 fn confirmed(reading: &NodeHealth, before: &NodeHealth) -> NodeHealth {
     let mut report = reading.clone();
     report.paths.retain(|path| before.paths.iter().any(|earlier| is_same(earlier, path)));
+    report.checks.retain(|one| before.checks.iter().any(|earlier| earlier.is_same(one)));
     report.frozen.retain(|one| before.frozen.iter().any(|earlier| earlier.task == one.task));
     if before.requests_error.is_empty() {
         report.requests_error.clear();

@@ -10,6 +10,7 @@ mod agent;
 mod assembler;
 mod bans;
 mod callers;
+mod checks;
 mod cluster_networks;
 mod container;
 mod dispatch;

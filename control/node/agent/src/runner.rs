@@ -23,6 +23,7 @@ pub(crate) use serving::is_of_container;
 pub(crate) use shared_network::NetworkOwners;
 
 use crate::{
+    checks::CheckedTask,
     container::{NodeContext, container_spec, node_network_of, task_of},
     failure::Failure,
     files::{Payloads, needs_files},
@@ -280,9 +281,12 @@ impl RunnerContext {
                 id
             }
         };
+        let checked = CheckedTask { context: self, assigned: &assigned, container: &id };
+        let checks = checked.run(orders.clone());
         tokio::select! {
             biased;
             end = self.follow(&assigned, &id, orders, before) => end,
+            never = checks => match never {},
             () = self.network_lost(&assigned, &id) => Err(Stop::NetworkLost),
             never = self.follow_resolvers(&assigned.task.spec, &id) => match never {},
         }
@@ -303,6 +307,12 @@ impl RunnerContext {
             self.wait_until_healthy(assigned, id, orders).await?;
         }
         let ports = self.follow_ports(task, id, orders.clone(), before == TaskState::Running);
+        let ports = async {
+            if before < TaskState::Running {
+                CheckedTask { context: self, assigned, container: id }.wait_during_update().await;
+            }
+            ports.await
+        };
         let failure = tokio::select! {
             biased;
             failure = ports => failure,
@@ -509,6 +519,7 @@ impl RunnerContext {
             }
             Stop::Unhealthy => {
                 self.plane.retire(task);
+                self.plane.forget_check_results(task);
                 // The state is reported before the container is stopped, which may take the whole
                 // grace period. So other nodes remove the task from their tables at once.
                 if let Some(id) = container {
@@ -537,6 +548,7 @@ impl RunnerContext {
             Stop::Failed(failure) => (TaskState::Failed, "started", Some(failure)),
         };
         self.plane.retire(task);
+        self.plane.forget_check_results(task);
         self.cut_off_sharers(task).await;
         let status = match container {
             Some(id) => self.status_of(task, id).await,

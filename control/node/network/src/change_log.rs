@@ -126,6 +126,8 @@ fn removal_reason(input: &Input, task: Option<&TableTask>) -> &'static str {
         "the task's node does not respond"
     } else if !task.serving {
         "the leader has withdrawn the task, so its connections drain"
+    } else if task.admission.is_withdrawn {
+        "the task fails its readiness check, or is not the only primary"
     } else {
         "no virtual address or published port on this node leads to the task"
     }

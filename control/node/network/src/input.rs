@@ -70,10 +70,11 @@ impl Input {
         NetTable { zone: public_zone(&table, node, self.address, local), policies, ..net }
     }
 
-    /// Ids of the tasks and containers that have ended.
+    /// Ids of the tasks and containers that have ended or are withdrawn. UDP flows must leave them.
     pub(crate) fn ended(&self) -> impl Iterator<Item = &String> {
         let tasks = self.table.services.iter().flat_map(|service| &service.tasks);
         let here = self.local.iter().filter(|(_, endpoint)| !endpoint.serving);
-        tasks.filter(|task| task.ended).map(|task| &task.id).chain(here.map(|(task, _)| task))
+        let tasks = tasks.filter(|task| task.ended || task.admission.is_withdrawn);
+        tasks.map(|task| &task.id).chain(here.map(|(task, _)| task))
     }
 }

@@ -18,6 +18,7 @@
 mod attachable;
 mod bans;
 mod change_log;
+mod checks;
 mod direct;
 mod error;
 mod guests;
@@ -59,8 +60,8 @@ pub use own_networks::definition::PREDEFINED;
 pub use own_networks::options::{DefaultOption, HOST_BINDING, is_ifname};
 pub use own_networks::{NetworkEvent, OwnNetworks};
 pub use plane::{
-    ArrivingAddress, CallObserver, CallerNode, ClosedPort, EdgeConfig, Ends, HostFirewall,
-    PlainPath, Plane, ProbeError, ProxyReport, closed_to_nodes,
+    ArrivingAddress, CallObserver, CallerNode, CheckingNodes, ClosedPort, EdgeConfig, Ends,
+    HostFirewall, PlainPath, Plane, ProbeError, ProxyReport, SleeperWatch, closed_to_nodes,
 };
 pub use plugins::NetworkPlugins;
 pub use plugins::settings::{EndpointOptions, Joined, PluginSettings};

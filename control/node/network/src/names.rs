@@ -15,7 +15,9 @@ pub(crate) fn name_table(table: &NodeTable) -> NameTable {
         let v6 = network.subnet6.map(IpNetwork::V6);
         let subnets = [IpNetwork::V4(network.subnet)].into_iter().chain(v6).collect();
         let services = table.services.iter().filter_map(|service| names_on(&network.id, service));
-        names.add_network(&network.id, &network.name, subnets, services);
+        let second =
+            table.services.iter().filter_map(|service| second_name_on(&network.id, service));
+        names.add_network(&network.id, &network.name, subnets, services.chain(second));
         for (name, (_, addresses)) in host_names(table.services.iter(), &network.id) {
             names.add_host_name(&network.id, &name, addresses);
         }
@@ -83,6 +85,17 @@ fn names_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames
         aliases: aliases.unwrap_or_default(),
         vips: vip.map(both).unwrap_or_default(),
         tasks: serving.map(|(task, at)| (task.name.clone(), both(at))).collect(),
+        ports: named_ports(service).collect(),
+    })
+}
+
+/// The second name has only a VIP, so no DNS answer changes with a readiness check.
+fn second_name_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames<'s>> {
+    Some(ServiceNames {
+        name: service.options.second_name()?,
+        aliases: &[],
+        vips: both(service.second_vips().find(|vip| vip.network_id == network)?),
+        tasks: Vec::new(),
         ports: named_ports(service).collect(),
     })
 }

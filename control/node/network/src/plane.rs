@@ -6,6 +6,7 @@
 //! traffic continues.
 mod arriving;
 mod calls;
+mod checks;
 mod children;
 mod clients;
 mod drains;
@@ -35,6 +36,7 @@ mod witness;
 
 pub use arriving::ArrivingAddress;
 pub use calls::CallObserver;
+pub use checks::CheckingNodes;
 pub(crate) use children::{remove_parents, update_parents};
 pub use drains::{CallerNode, Ends};
 pub use edge::{EdgeConfig, HostFirewall};
@@ -126,7 +128,7 @@ pub struct Plane {
     index: Mutex<Index>,
     /// Locked before `lb`.
     change_log: Mutex<ChangeLog>,
-    /// Ended tasks in the load balancer's present table.
+    /// Ended and withdrawn tasks in the load balancer's present table.
     ended: watch::Sender<BTreeSet<String>>,
     /// Number of the last requested update, and of the last applied one.
     requested: watch::Sender<u64>,
@@ -146,8 +148,9 @@ pub struct Plane {
 
 struct DesiredState {
     generation: u64,
-    /// The manager's table.
+    /// The manager's table, with the results of readiness checks.
     table: Arc<NodeTable>,
+    checks: checks::CheckState,
     local: Endpoints,
     node: NodeLinks,
     /// See [`ArrivingAddress`].
@@ -256,6 +259,7 @@ impl Plane {
                 arriving: BTreeSet::new(),
                 generation,
                 table: Arc::default(),
+                checks: checks::CheckState::load(&paths, &node_id)?,
                 local,
                 node: NodeLinks { node_id, own_ports, ..NodeLinks::default() },
                 data_path_addr,
@@ -348,6 +352,7 @@ impl Plane {
     pub fn set_table(&self, generation: u64, table: &NodeTable) {
         let mut desired = self.desired.lock();
         desired.generation = generation;
+        let table = &desired.with_check_results(table);
         let same = *desired.table == *table;
         if same && *self.completed.borrow() == *self.requested.borrow() {
             self.applied.send_replace(generation);
@@ -362,6 +367,11 @@ impl Plane {
         desired.follow_service_clients(table);
         desired.table = Arc::new(table.clone());
         drop(desired);
+        self.request_table_update();
+    }
+
+    /// Like [`Plane::request_update`], if only the table has changed.
+    fn request_table_update(&self) {
         self.requested.send_modify(|n| {
             *n += 1;
             self.table_requests.fetch_add(1, Ordering::Relaxed);
@@ -419,6 +429,7 @@ impl Plane {
     /// Frees what another data plane of this node needs. The caller has ended the loops.
     pub(crate) fn end(&self) {
         self.requests.end();
+        self.desired.lock().checks.end();
         self.plain.lock().maps = None;
         *self.ports.lock() = HostPorts::default();
         drop(self.lb.lock().take());

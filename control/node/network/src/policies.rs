@@ -143,6 +143,7 @@ impl TaskPolicies {
                 node_id: node.to_owned(),
                 serving: endpoint.serving,
                 ended: !endpoint.serving,
+                admission: Default::default(),
                 networks: endpoint.networks.clone(),
             });
             let entry = TableService {

@@ -221,6 +221,9 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
     let mut ingress_tasks = BTreeMap::new();
     for service in &table.services {
         lb.vips.extend(vips(service, node, local));
+        lb.second_vips.extend(second_vips(service, node, local));
+        let withdrawn = service.tasks.iter().filter(|task| task.admission.is_withdrawn);
+        lb.withdrawn.extend(withdrawn.map(|task| task.id.clone()));
         if let Some(ingress) = ingress {
             let keys = published(&mut lb, &peers, ingress, service, node, local);
             ingress_tasks.insert(service.id.as_str(), keys);
@@ -331,7 +334,7 @@ fn subnets(table: &NodeTable) -> Vec<Subnet> {
 
 /// Whether a task is a backend. A local task also needs an attached container that has not ended.
 pub(crate) fn serves(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
-    task.serving && may_run(task, node, local)
+    task.serving && !task.admission.is_withdrawn && may_run(task, node, local)
 }
 
 fn may_run(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
@@ -344,6 +347,7 @@ fn may_run(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
 pub(crate) fn offers_starting_tasks(service: &TableService, network: &str) -> bool {
     service.options.stack_networks.iter().any(|own| own == network)
         && service.options.canary.is_none()
+        && !service.options.is_checked
         && !service.tasks.iter().any(|task| task.serving)
 }
 
@@ -353,23 +357,44 @@ fn vips<'a>(
     local: &'a Endpoints,
 ) -> impl Iterator<Item = VipEntry> + 'a {
     service.vips.iter().flat_map(move |vip| {
-        addresses(vip).map(move |address| {
-            let starting = offers_starting_tasks(service, &vip.network_id);
-            let serving = service.tasks.iter().filter(|task| {
-                (task.serving || starting && task.is_starting()) && may_run(task, node, local)
-            });
-            let backends = serving.filter_map(|task| {
-                let at = task.networks.iter().find(|at| at.network_id == vip.network_id)?;
-                let own = addresses(at).find(|a| a.is_ipv4() == address.is_ipv4())?;
-                Some(BackendEntry { task: task.id.clone(), address: own })
-            });
-            VipEntry {
-                service: service.id.clone(),
-                network: vip.network_id.clone(),
-                address,
-                backends: backends.collect(),
-            }
+        let starting = offers_starting_tasks(service, &vip.network_id);
+        vip_entries(service, vip, move |task| {
+            serves(task, node, local)
+                || starting && task.is_starting() && may_run(task, node, local)
         })
+    })
+}
+
+fn second_vips<'a>(
+    service: &'a TableService,
+    node: &'a NodeLinks,
+    local: &'a Endpoints,
+) -> impl Iterator<Item = VipEntry> + 'a {
+    service.second_vips().flat_map(move |vip| {
+        vip_entries(service, vip, move |task| {
+            task.serving && task.admission.serves_second_name && may_run(task, node, local)
+        })
+    })
+}
+
+/// One entry for each address family.
+fn vip_entries<'a>(
+    service: &'a TableService,
+    vip: &'a NetAddresses,
+    is_backend: impl Fn(&TableTask) -> bool + 'a,
+) -> impl Iterator<Item = VipEntry> + 'a {
+    addresses(vip).map(move |address| {
+        let backends = service.tasks.iter().filter(|task| is_backend(task)).filter_map(|task| {
+            let at = task.networks.iter().find(|at| at.network_id == vip.network_id)?;
+            let own = addresses(at).find(|a| a.is_ipv4() == address.is_ipv4())?;
+            Some(BackendEntry { task: task.id.clone(), address: own })
+        });
+        VipEntry {
+            service: service.id.clone(),
+            network: vip.network_id.clone(),
+            address,
+            backends: backends.collect(),
+        }
     })
 }
 

@@ -4,7 +4,7 @@ use anyhow::Result;
 use shoal_common::boxed;
 use shoal_containers::Runtime;
 use shoal_image_sharing::Exchange;
-use shoal_node_server::{api_server, drains_server, paths_server};
+use shoal_node_server::{api_server, drains_server, paths_server, readiness_server};
 use shoal_volume_copies::{Transfers, thaw_all};
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -47,6 +47,7 @@ impl Background {
             .add_service(transfers.service())
             .add_service(api_server(Arc::clone(&self.forwarded) as _))
             .add_service(drains_server(Arc::clone(&self.forwarded) as _))
+            .add_service(readiness_server(Arc::clone(&self.forwarded) as _))
             .add_service(paths_server(Arc::clone(&self.forwarded) as _));
         self.features.add_services(services)
     }

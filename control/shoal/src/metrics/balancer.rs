@@ -212,7 +212,7 @@ mod tests {
             (stats.connections, stats.active) = ((hash + 1) << 40, hash as i64 - 2);
         }
         counters.drops.insert("denied", 3);
-        let counts = BackendCounts::from([("web".into(), [1, 2, 3, 4]), ("db".into(), [0; 4])]);
+        let counts = BackendCounts::from([("web".into(), [1, 2, 3, 4, 5]), ("db".into(), [0; 5])]);
         let (registry, mut written) = (Registry::new(), Written::default());
         load_balancer(&Families(&registry), &mut written, &counters, &backends).unwrap();
         service_status(&Families(&registry), &mut written, &counts).unwrap();

@@ -7,6 +7,7 @@
 //! [`shoal_identity::METHODS`]. Two services for managers are part of this crate: connections to a
 //! node's Docker API ([`api_server`], [`connect`]), and the probing of its paths to the other nodes
 //! ([`paths_server`], [`probe_paths`]). A third tells any node of the proxy's connections ([`identify`]).
+//! A fourth streams the results of readiness checks ([`readiness_server`], [`ResultStream`]).
 //!
 //! Tokio tasks: [`PeerServer::serve`], which the agent owns, with those of
 //! [`shoal_identity::serve`]. Each connection to the API has a task on both nodes, which ends when
@@ -16,6 +17,7 @@ mod drains;
 mod error;
 mod managers;
 mod paths;
+mod readiness;
 mod server;
 
 pub use api::{ApiServer, Connection, Connections, NodeApi, api_server, connect};
@@ -23,4 +25,5 @@ pub use drains::{Answers, MAX_IDENTIFIED, NodeDrains, drains_server, identify};
 pub use error::ConnectError;
 pub use managers::{KnownManagers, check_caller};
 pub use paths::{NodePaths, Probes, paths_server, probe_paths};
+pub use readiness::{NodeReadiness, ResultSender, ResultStream, readiness_server};
 pub use server::PeerServer;

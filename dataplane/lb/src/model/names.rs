@@ -14,9 +14,9 @@ pub struct Names {
 impl Names {
     /// Names a service by its cluster id.
     pub fn service(&mut self, object: &str, name: &str) {
-        self.services.insert(id(object), name.into());
-        // The slots of its IPv6 VIP have another id, see `contents`.
-        self.services.insert(id(&format!("{object}/6")), name.into());
+        for hash in crate::service_hashes(object) {
+            self.services.insert(hash, name.into());
+        }
     }
 
     /// Names a network by its cluster id.

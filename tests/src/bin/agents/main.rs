@@ -222,6 +222,7 @@ fn description(index: usize) -> NodeDescription {
         knows_bans: true,
         knows_sharing: true,
         knows_drains: false,
+        knows_checks: false,
         other_addr: None,
         knows_call_backs: false,
         knows_http: true,

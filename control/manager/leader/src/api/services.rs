@@ -211,6 +211,7 @@ fn check_against_others(
     check_ports_unneeded(state, id, spec, clock::now()).map_err(invalid)?;
     crate::http::check_service(state, id, spec)?;
     validate::policy_for_managers(state, id, spec)?;
+    validate::balancing(state, id, spec)?;
     validate::egress_policy(state, id, spec)?;
     validate::fixed_addresses(state, id, spec)?;
     check_canary(state, id, spec)?;

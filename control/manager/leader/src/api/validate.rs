@@ -11,6 +11,7 @@ use shoal_model::{
 };
 use std::collections::BTreeSet;
 
+mod balancing;
 mod container;
 mod egress;
 mod fixed_addresses;
@@ -23,6 +24,7 @@ mod resources;
 mod sharing;
 mod size;
 
+pub(crate) use balancing::balancing;
 pub(crate) use egress::egress_policy;
 pub(crate) use fixed_addresses::fixed_addresses;
 pub(crate) use network::network;

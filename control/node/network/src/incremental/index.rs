@@ -72,6 +72,9 @@ pub(super) fn keys(service: &TableService) -> Vec<Key<'_>> {
     for at in service.vips.iter().chain(service.tasks.iter().flat_map(|task| &task.networks)) {
         keys.extend(at.aliases.iter().chain([&service.name]).map(|n| Key::dns(&at.network_id, n)));
     }
+    if let Some(name) = options.second_name() {
+        keys.extend(service.second_vips().map(|at| Key::dns(&at.network_id, name)));
+    }
     for task in &service.tasks {
         keys.extend([Key::Task(&task.id), Key::Node(&task.node_id)]);
         for name in task.host_names.iter().chain([&task.name]) {

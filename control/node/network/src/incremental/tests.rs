@@ -23,6 +23,7 @@ fn service(number: u8, tasks: u8) -> TableService {
         node_id: "other".into(),
         serving: true,
         ended: false,
+        admission: Default::default(),
         networks: vec![at("app", 1, number * 16 + slot)],
     };
     TableService {

@@ -49,7 +49,7 @@ impl Names {
             names.addresses.insert(address, node_end(hostname));
         }
         for service in &table.services {
-            for vip in &service.vips {
+            for vip in service.vips.iter().chain(service.second_vips()) {
                 let end = FlowEnd { service: Some(service.name.clone()), ..FlowEnd::default() };
                 names.add(vip, &end);
             }
@@ -193,6 +193,7 @@ mod tests {
             node_id: "here".into(),
             serving: true,
             ended: false,
+            admission: Default::default(),
             networks: vec![at(host)],
         };
         let service = TableService {

@@ -149,6 +149,7 @@ fn standing(input: &StatusInput<'_>, task: &TableTask) -> Option<(BackendState, 
     let of_task = input.counters.ejections.range((hash, 0)..=(hash, u16::MAX));
     let ejected = of_task.map(|(_, ejection)| ejection.until).any(|until| until > input.now);
     let state = match (serving, active) {
+        (true, _) if task.admission.is_withdrawn => BackendState::Withdrawn,
         (true, _) if ejected => BackendState::Ejected,
         (true, _) => BackendState::Serving,
         (false, 0) => BackendState::Out,

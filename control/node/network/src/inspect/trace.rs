@@ -499,6 +499,7 @@ mod tests {
             node_id: node.into(),
             serving: true,
             ended: false,
+            admission: Default::default(),
             networks,
         }
     }

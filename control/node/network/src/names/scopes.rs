@@ -1,5 +1,5 @@
 //! The names that a task finds before the common ones: its own, then those of its stack. Pure.
-use super::{both, host_names, names_on};
+use super::{both, host_names, names_on, second_name_on};
 use crate::tables::{Endpoints, offers_starting_tasks};
 use shoal_dns::{NameTable, Scope, ServiceNames};
 use shoal_model::{NodeTable, TableService, TableTask};
@@ -43,9 +43,10 @@ fn add_stack(names: &mut NameTable, stack: &str, services: &[&TableService]) {
     });
     for network in BTreeSet::from_iter(addresses.map(|at| at.network_id.as_str())) {
         let named = services.iter().filter_map(|service| names_in_stack(network, service));
+        let second = services.iter().filter_map(|service| second_name_on(network, service));
         let hosts = host_names(services.iter().copied(), network);
         let hosts = hosts.into_iter().map(|(name, (_, addresses))| (name, addresses));
-        names.add_scope(Scope::Stack(stack), network, named, hosts);
+        names.add_scope(Scope::Stack(stack), network, named.chain(second), hosts);
     }
 }
 

@@ -21,6 +21,7 @@ fn task(slot: u64, serving: bool, networks: Vec<NetAddresses>) -> TableTask {
         node_id: "n".into(),
         serving,
         ended: false,
+        admission: Default::default(),
         networks,
     }
 }

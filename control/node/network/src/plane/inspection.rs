@@ -71,6 +71,7 @@ impl Plane {
             let hash = id(&task.id);
             let ports = ejections.range((hash, 0)..=(hash, u16::MAX)).map(|(_, port)| port);
             let standing = match ports.clone().map(|port| port.until).max()? {
+                _ if task.admission.is_withdrawn => Standing::Excused,
                 _ if !task.serving || silent.contains(task.node_id.as_str()) => Standing::Excused,
                 0 if ports.clone().all(|port| port.at + RECOVERY_NANOS < now) => {
                     Standing::Recovered
@@ -93,7 +94,8 @@ impl Plane {
         }
         let (desired, now) = (self.desired.lock(), now());
         let ports = desired.table.services.iter().flat_map(|service| {
-            let backends = service.tasks.iter().filter(|task| task.serving);
+            let backends =
+                service.tasks.iter().filter(|task| task.serving && !task.admission.is_withdrawn);
             let backends = Vec::from_iter(backends.map(|task| id(&task.id)));
             let ports = ejected_ports(&ejections, &backends, now).into_iter();
             ports.map(move |(port, ejected)| ((service.id.clone(), port), ejected))

@@ -260,6 +260,7 @@ pub(crate) fn with_containers(
                 node_id: node_id.to_owned(),
                 serving: endpoint.serving,
                 ended: !endpoint.serving,
+                admission: Default::default(),
                 networks,
             }],
         })

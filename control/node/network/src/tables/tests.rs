@@ -16,6 +16,7 @@ pub(crate) fn task(id: &str, node: &str, serving: bool, host: u8) -> TableTask {
         node_id: node.into(),
         serving,
         ended: false,
+        admission: Default::default(),
         networks: vec![at("app", [10, 0, 1, host]), at("ing", [10, 0, 0, host])],
     }
 }

@@ -56,7 +56,9 @@ fn has_backends(service: &TableService) -> bool {
 }
 
 fn is_lost(task: &TableTask, unresponsive: &BTreeSet<&str>) -> bool {
-    !task.serving && unresponsive.contains(task.node_id.as_str())
+    // Without a quorum no manager removes a dead primary, but its successor withdraws it.
+    let is_unused = task.admission.is_withdrawn && !task.admission.serves_second_name;
+    (!task.serving || is_unused) && unresponsive.contains(task.node_id.as_str())
 }
 
 /// Ids of the nodes with these public keys.

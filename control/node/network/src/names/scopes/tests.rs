@@ -25,6 +25,7 @@ fn service(name: &str, networks: &[&str], vip: u8, serving: &[bool]) -> TableSer
         node_id: "n2".into(),
         serving: *serving,
         ended: false,
+        admission: Default::default(),
         networks: at(vip + slot),
     });
     TableService {

@@ -1,0 +1,108 @@
+//! Rejects load-balancing labels that clients would bypass, or that a node would ignore.
+use super::{Verdict, check};
+use crate::error::invalid;
+use shoal_decisions::network_of;
+use shoal_labels::{CHECK, SECOND_NAME};
+use shoal_model::{
+    NodeDescription, NodeNetwork, ServiceOptions, State, attachments, docker, option_labels,
+    some_of, uses_routing_mesh, uses_vip,
+};
+
+/// `id` is the service's, if it exists.
+pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -> Verdict {
+    let options =
+        ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()));
+    if options.is_checked {
+        needs_balancer(state, spec, CHECK)?;
+        needs_version(state, id, CHECK, |node| node.knows_checks)?;
+    }
+    options.second_name().map_or(Ok(()), |name| second_name(state, spec, name))
+}
+
+fn needs_balancer(state: &State, spec: &docker::ServiceSpec, label: &str) -> Verdict {
+    check(
+        uses_vip(spec),
+        format_args!("label {label} needs a VIP, and endpoint mode dnsrr has none"),
+    )?;
+    let is_overlay = |attachment| match network_of(state, attachment) {
+        Some(network) => !network.is_node_local(),
+        None => NodeNetwork::of(attachment).is_none(),
+    };
+    check(
+        uses_routing_mesh(spec) || attachments(spec).iter().any(is_overlay),
+        format_args!(
+            "label {label} needs an overlay network, a route or a port in the routing mesh"
+        ),
+    )
+}
+
+/// A service that has the label already can still be changed.
+fn needs_version(
+    state: &State,
+    id: Option<&str>,
+    label: &str,
+    knows: fn(&NodeDescription) -> bool,
+) -> Verdict {
+    let present = id.and_then(|id| state.services.get(id)?.spec.labels.as_ref());
+    if present.is_some_and(|labels| labels.contains_key(label)) {
+        return Ok(());
+    }
+    let nodes = state.nodes.values().filter_map(|node| node.description.as_ref());
+    match some_of(nodes.filter(|node| !knows(node)).map(|node| &node.hostname)) {
+        None => Ok(()),
+        Some(nodes) => Err(invalid(format!(
+            "label {label}: node {nodes} has an earlier version, which would ignore it: upgrade \
+             or remove that node first"
+        ))),
+    }
+}
+
+/// A name with both VIPs would send writes to replicas.
+fn second_name(state: &State, spec: &docker::ServiceSpec, name: &str) -> Verdict {
+    let networks = attachments(spec);
+    check(!networks.is_empty(), format_args!("label {SECOND_NAME} needs an overlay network"))?;
+    let aliases = networks.iter().flat_map(|network| network.aliases.iter().flatten());
+    let is_own = aliases.chain(&spec.name).any(|own| own.eq_ignore_ascii_case(name));
+    check(
+        !is_own && state.service_with_dns_name(name).is_none(),
+        format_args!("label {SECOND_NAME}: {name} is already the name of a service"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+    use shoal_model::{Change, Node, Object};
+
+    fn refusal(state: &State, labels: &Value, network: &str, mode: &str) -> String {
+        let spec = json!({
+            "Labels": labels,
+            "TaskTemplate": {"Networks": [{"Target": network, "Aliases": ["db"]}]},
+            "EndpointSpec": {"Mode": mode},
+        });
+        let verdict = balancing(state, None, &serde_json::from_value(spec).unwrap());
+        verdict.err().map(|error| error.message).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_check_that_clients_would_bypass_is_rejected() {
+        let state = State::default();
+        let labels = json!({CHECK: "tcp:1"});
+        assert_eq!(refusal(&state, &labels, "app", "vip"), "");
+        assert!(refusal(&state, &labels, "app", "dnsrr").contains("needs a VIP"));
+        assert!(refusal(&state, &labels, "host", "vip").contains("needs an overlay"));
+        let labels = json!({CHECK: "tcp:1", SECOND_NAME: "DB", "shoal.lb.second-check": "tcp:2"});
+        assert!(refusal(&state, &labels, "app", "vip").contains("already the name"));
+    }
+
+    #[tokio::test]
+    async fn a_label_is_rejected_while_a_node_would_ignore_it() {
+        let (_directory, store) = crate::testing::new_store().await;
+        let node = Node { description: Some(Default::default()), ..crate::testing::node("a") };
+        store.propose(vec![Change::Put(Object::Node(Box::new(node)))]).await.unwrap();
+        let refusal = |labels| store.read(|state| refusal(state, &labels, "app", "vip"));
+        assert!(refusal(json!({CHECK: "tcp:1"})).contains("earlier version"));
+        assert_eq!(refusal(json!({})), "");
+    }
+}

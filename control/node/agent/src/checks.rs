@@ -1,0 +1,166 @@
+//! Runs the readiness checks of a task, within its runner's tokio task. The data plane applies the
+//! results, and other nodes fetch them from there.
+mod damping;
+mod pace;
+mod peers;
+mod probe;
+
+pub(crate) use peers::ResultFetcher;
+
+use crate::runner::{Order, RunnerContext};
+use damping::Damping;
+use pace::Pace;
+use shoal_model::{
+    AssignedTask, MadeBy, START_TIMEOUT_LABEL,
+    checks::{CheckKind, CheckResult, Checks, Probe},
+    start_timeout,
+};
+use std::{convert::Infallible, future::pending, time::Duration};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+/// Time for other nodes to apply a withdrawal, in addition to the round trip.
+const SPREAD_TIME: Duration = Duration::from_millis(250);
+/// How long an update waits for a new task to pass. It may be a replica, which never does.
+const UPDATE_PATIENCE: Duration = Duration::from_secs(30);
+
+/// A started task, which is checked whenever its service has the labels.
+pub(crate) struct CheckedTask<'a> {
+    pub(crate) context: &'a RunnerContext,
+    pub(crate) assigned: &'a AssignedTask,
+    pub(crate) container: &'a str,
+}
+
+impl CheckedTask<'_> {
+    /// Runs until it is dropped. The last results then stay, for the next daemon.
+    pub(crate) async fn run(&self, mut orders: watch::Receiver<Order>) -> Infallible {
+        loop {
+            let checks = ordered_checks(&orders.borrow_and_update());
+            let changed = async {
+                // An error means that the daemon is ending.
+                if orders.wait_for(|order| ordered_checks(order) != checks).await.is_err() {
+                    pending::<()>().await;
+                }
+            };
+            tokio::select! {
+                () = changed => {}
+                never = self.run_checks(checks.as_ref()) => match never {},
+            }
+        }
+    }
+
+    /// Holds an update back until its new task can take traffic.
+    pub(crate) async fn wait_during_update(&self) {
+        let Some(checks) = checks_of(self.assigned) else { return };
+        let may_pass_none = checks.is_single && checks.second.is_none();
+        if self.assigned.task.made_by != MadeBy::Update || may_pass_none {
+            return;
+        }
+        let label = self.assigned.service_labels.get(START_TIMEOUT_LABEL);
+        let limit = label.and_then(|time| start_timeout(time).ok()).unwrap_or(UPDATE_PATIENCE);
+        let mut results = self.context.plane.own_check_results();
+        let passed = results.wait_for(|all| {
+            all.get(self.id()).is_some_and(|own| own.main.has_passed() || own.second.has_passed())
+        });
+        if timeout(limit, passed).await.is_err() {
+            tracing::debug!(task = self.id(), "the update continues with a withdrawn task");
+        }
+    }
+
+    fn id(&self) -> &str {
+        &self.assigned.task.id
+    }
+
+    /// The two checks run independently, so that one cannot delay the other.
+    async fn run_checks(&self, checks: Option<&Checks>) -> Infallible {
+        let plane = &self.context.plane;
+        let Some(checks) = checks else {
+            plane.forget_check_results(self.id());
+            return pending().await;
+        };
+        let main = shoal_common::boxed(self.repeat(checks, CheckKind::Main, &checks.probe));
+        let Some(second) = &checks.second else {
+            plane.set_check_result(self.id(), CheckKind::Second, CheckResult::Unknown);
+            return main.await;
+        };
+        tokio::select! {
+            never = main => never,
+            never = shoal_common::boxed(self.repeat(checks, CheckKind::Second, &second.probe)) => never,
+        }
+    }
+
+    async fn repeat(&self, checks: &Checks, kind: CheckKind, probe: &Probe) -> Infallible {
+        let task = self.id();
+        let began = Instant::now();
+        let mut damping = Damping::default();
+        let mut published = None;
+        let mut pace = Pace::new(checks.interval);
+        let mut unserved = self.context.plane.unserved_services();
+        loop {
+            let started = Instant::now();
+            let result = timeout(checks.timeout, self.probe(probe)).await;
+            let result =
+                damping.handle_result(result.unwrap_or(CheckResult::TimedOut), began.elapsed());
+            if published.replace(result) != Some(result) {
+                tracing::debug!(task, check = ?kind, %result, "a readiness check has a new result");
+                let previous = self.context.plane.set_check_result(task, kind, result);
+                if previous.has_passed() && !result.has_passed() {
+                    tracing::info!(task, check = ?kind, reason = %result, "withdrew a task");
+                    self.close_connections(kind, &checks.close).await;
+                }
+            }
+            loop {
+                let is_unserved =
+                    unserved.borrow_and_update().contains(&self.assigned.task.service_id);
+                tokio::select! {
+                    biased;
+                    () = sleep_until(started + pace.pause(is_unserved, began.elapsed())) => break,
+                    Ok(()) = unserved.changed() => {}
+                }
+            }
+        }
+    }
+
+    /// Closes twice, because a client may reconnect before its node has applied the withdrawal.
+    async fn close_connections(&self, failed: CheckKind, ports: &[u16]) {
+        if ports.is_empty() {
+            return;
+        }
+        let task = self.id();
+        let plane = &self.context.plane;
+        for delay in [Duration::ZERO, SPREAD_TIME + plane.longest_round_trip()] {
+            sleep(delay).await;
+            // A promoted replica's readers cannot be told from its new writers.
+            if failed == CheckKind::Second && self.passes_main_check() {
+                return;
+            }
+            match plane.close_clients(&self.assigned.task.service_id, task, ports).await {
+                Ok(closed) => {
+                    tracing::debug!(task, closed, "closed a withdrawn task's connections")
+                }
+                Err(error) => {
+                    tracing::warn!(task, "cannot close a withdrawn task's connections: {error:#}")
+                }
+            }
+        }
+    }
+
+    fn passes_main_check(&self) -> bool {
+        let results = self.context.plane.own_check_results();
+        results.borrow().get(self.id()).is_some_and(|own| own.main.has_passed())
+    }
+}
+
+fn ordered_checks(order: &Order) -> Option<Checks> {
+    match order {
+        Order::Assigned(assigned) => checks_of(assigned),
+        Order::Remove => None,
+    }
+}
+
+/// A check that only a later version can read gets no result, so the task stays withdrawn.
+fn checks_of(assigned: &AssignedTask) -> Option<Checks> {
+    Checks::parse(&|name| assigned.service_labels.get(name).map(String::as_str)).ok()?
+}

@@ -1,0 +1,151 @@
+//! Decides from the results of readiness checks which tasks get traffic. Pure.
+//!
+//! A task without a result is withdrawn. The last results of a node that cannot be reached stay in
+//! force, because its tasks keep running while its daemon restarts.
+use serde::{Deserialize, Serialize};
+use shoal_model::{
+    Fault, NodeTable, TableService, TableTask,
+    checks::{Admission, CheckProblem, CheckResult, NodeResults, TaskResults},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Tasks that a problem names.
+const MAX_NAMED_TASKS: usize = 5;
+
+/// What this node knows of the checks on all nodes, including itself.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct KnownResults {
+    /// By node ID, so that no node can answer for another's task.
+    nodes: BTreeMap<String, NodeResults>,
+    /// The nodes whose changes arrive. The results of the others may be stale.
+    #[serde(skip)]
+    current: BTreeSet<String>,
+}
+
+impl KnownResults {
+    pub(crate) fn handle_results(&mut self, node: &str, results: NodeResults) {
+        self.nodes.insert(node.to_owned(), results);
+        self.current.insert(node.to_owned());
+    }
+
+    /// Returns whether the node's results were current until now.
+    pub(crate) fn handle_silence(&mut self, node: &str) -> bool {
+        self.current.remove(node)
+    }
+
+    pub(crate) fn retain_nodes(&mut self, is_needed: impl Fn(&str) -> bool) {
+        self.nodes.retain(|node, _| is_needed(node));
+        self.current.retain(|node| is_needed(node));
+    }
+
+    pub(crate) fn of_node(&self, node: &str) -> NodeResults {
+        self.nodes.get(node).cloned().unwrap_or_default()
+    }
+
+    /// Returns the table with each task's [`Admission`].
+    pub(crate) fn applied_to(&self, table: &NodeTable) -> NodeTable {
+        let mut applied = table.clone();
+        for service in checked(table) {
+            let mut passing = self.passing(service);
+            if is_single(service) && passing.len() > 1 {
+                passing.clear();
+            }
+            let admitted = BTreeSet::from_iter(passing.into_iter().map(|task| &task.id));
+            let mut next = service.clone();
+            for task in &mut next.tasks {
+                task.admission = Admission {
+                    is_withdrawn: !admitted.contains(&task.id),
+                    serves_second_name: self.of_task(task).second.has_passed(),
+                };
+            }
+            applied.services.set(&service.id, Some(next));
+        }
+        applied
+    }
+
+    /// What an operator has to know about a service's checks.
+    pub(crate) fn problems(&self, service: &TableService) -> Vec<CheckProblem> {
+        let running = || service.tasks.iter().filter(|task| task.serving);
+        let passing = self.passing(service);
+        let mut problems = Vec::new();
+        let mut report = |fault, result_of: &dyn Fn(&TableTask) -> Option<CheckResult>| {
+            let tasks = running().filter_map(|task| Some((task.id.clone(), result_of(task)?)));
+            let tasks = BTreeMap::from_iter(tasks.take(MAX_NAMED_TASKS));
+            if !tasks.is_empty() {
+                problems.push(CheckProblem { service: service.id.clone(), fault, tasks });
+            }
+        };
+        if passing.is_empty() {
+            report(Fault::NoTaskReady, &|task| Some(self.of_task(task).main));
+        } else if is_single(service) && passing.len() > 1 {
+            report(Fault::SeveralPrimaries, &|task| {
+                passing.contains(&task).then_some(CheckResult::Passed)
+            });
+        }
+        report(Fault::CheckUnstable, &|task| {
+            let TaskResults { main, second } = self.of_task(task);
+            let mut both = [main, second].into_iter();
+            both.find(|result| matches!(result, CheckResult::TimedOut | CheckResult::Flapping))
+        });
+        report(Fault::CheckUnreachable, &|task| {
+            (!self.is_current(task)).then(|| self.of_task(task).main)
+        });
+        problems
+    }
+
+    /// The running tasks that pass the main check.
+    fn passing<'a>(&self, service: &'a TableService) -> Vec<&'a TableTask> {
+        let passes = |task: &&TableTask| task.serving && self.of_task(task).main.has_passed();
+        let mut passing = Vec::from_iter(service.tasks.iter().filter(passes));
+        // A primary whose host has died never takes back its claim.
+        if is_single(service) && passing.iter().any(|task| self.is_current(task)) {
+            passing.retain(|task| self.is_current(task));
+        }
+        passing
+    }
+
+    fn is_current(&self, task: &TableTask) -> bool {
+        self.current.contains(&task.node_id)
+    }
+
+    fn of_task(&self, task: &TableTask) -> TaskResults {
+        let results = self.nodes.get(&task.node_id).and_then(|results| results.get(&task.id));
+        results.cloned().unwrap_or_default()
+    }
+
+    /// Drops the stale claims that a new primary has overruled. Otherwise they would count again
+    /// as soon as the new primary failed one check.
+    pub(crate) fn forget_former_primaries(&mut self, table: &NodeTable) {
+        for service in checked(table).filter(|service| is_single(service)) {
+            if !self.passing(service).iter().any(|task| self.is_current(task)) {
+                continue;
+            }
+            for task in service.tasks.iter().filter(|task| !self.current.contains(&task.node_id)) {
+                let stale = self.nodes.get_mut(&task.node_id).and_then(|all| all.get_mut(&task.id));
+                if let Some(stale) = stale.filter(|stale| stale.main.has_passed()) {
+                    tracing::debug!(task = task.id, "a new primary replaces one on a silent node");
+                    stale.main = CheckResult::Unknown;
+                }
+            }
+        }
+    }
+}
+
+/// The services with a readiness check.
+pub(crate) fn checked(table: &NodeTable) -> impl Iterator<Item = &TableService> {
+    table.services.iter().filter(|service| service.options.is_checked)
+}
+
+/// IDs of the services whose running tasks are all withdrawn.
+pub(crate) fn unserved(table: &NodeTable) -> BTreeSet<String> {
+    let unserved = checked(table)
+        .filter(|service| service.tasks.iter().all(|task| task.admission.is_withdrawn));
+    unserved.map(|service| service.id.clone()).collect()
+}
+
+fn is_single(service: &TableService) -> bool {
+    service.options.checks.as_ref().is_some_and(|checks| checks.is_single)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,207 @@
+//! Applies the results of readiness checks to the data plane.
+use super::{DesiredState, Plane, PlanePaths};
+use crate::{
+    checks::{KnownResults, checked, unserved},
+    tables::addresses,
+};
+use anyhow::Result;
+use shoal_common::{Durability, JsonFile, OnDamage, boxed, replace_file, spawn_blocking};
+use shoal_links::{Connected, NetNs, Transport, destroy_sockets};
+use shoal_model::{
+    NodeHealth, NodeTable,
+    checks::{CheckKind, CheckProblem, CheckResult, NodeResults},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+};
+use tokio::sync::watch;
+
+/// The control addresses of the other nodes that run checked tasks, by node ID.
+pub type CheckingNodes = BTreeMap<String, SocketAddr>;
+
+/// The data plane's part in readiness checks.
+pub(super) struct CheckState {
+    known: KnownResults,
+    /// Passes `known` to the next daemon or supervisor, which would otherwise withdraw every task.
+    file: PathBuf,
+    own: watch::Sender<NodeResults>,
+    nodes: watch::Sender<CheckingNodes>,
+    unserved: watch::Sender<BTreeSet<String>>,
+}
+
+impl CheckState {
+    pub(super) fn load(paths: &PlanePaths, node: &str) -> Result<CheckState> {
+        let file = paths.netns.with_file_name("readiness.json");
+        let known: KnownResults =
+            JsonFile::new(&file, OnDamage::Ignore).read()?.unwrap_or_default();
+        let own = watch::Sender::new(known.of_node(node));
+        Ok(CheckState {
+            known,
+            file,
+            own,
+            nodes: watch::Sender::default(),
+            unserved: watch::Sender::default(),
+        })
+    }
+
+    /// Ends the streams to other nodes, so that they no longer take the results for current.
+    pub(super) fn end(&mut self) {
+        self.own = watch::Sender::default();
+    }
+
+    fn apply_to(&self, table: &NodeTable) -> NodeTable {
+        let table = self.known.applied_to(table);
+        let unserved = unserved(&table);
+        if *self.unserved.borrow() != unserved {
+            self.unserved.send_replace(unserved);
+        }
+        table
+    }
+
+    fn save(&self) -> Result<()> {
+        Ok(replace_file(&self.file, &serde_json::to_vec(&self.known)?, Durability::ProcessEnd)?)
+    }
+}
+
+impl DesiredState {
+    /// Returns a manager's table with the known results, and notes whose results it needs.
+    pub(super) fn with_check_results(&self, table: &NodeTable) -> NodeTable {
+        let tasks = checked(table).flat_map(|service| &service.tasks).filter(|task| !task.ended);
+        let nodes = CheckingNodes::from_iter(tasks.filter_map(|task| {
+            Some((task.node_id.clone(), table.peers.get(&task.node_id)?.drain_addr?))
+        }));
+        if *self.checks.nodes.borrow() != nodes {
+            self.checks.nodes.send_replace(nodes);
+        }
+        self.checks.apply_to(table)
+    }
+}
+
+impl Plane {
+    /// Follows the results of this node's own tasks.
+    pub fn own_check_results(&self) -> watch::Receiver<NodeResults> {
+        self.desired.lock().checks.own.subscribe()
+    }
+
+    /// Follows the nodes whose results this node needs.
+    pub fn checking_nodes(&self) -> watch::Receiver<CheckingNodes> {
+        self.desired.lock().checks.nodes.subscribe()
+    }
+
+    /// Follows the IDs of the services whose tasks are all withdrawn.
+    pub fn unserved_services(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.desired.lock().checks.unserved.subscribe()
+    }
+
+    /// Sets the result of a local task's check, and returns the previous one.
+    pub fn set_check_result(
+        &self,
+        task: &str,
+        kind: CheckKind,
+        result: CheckResult,
+    ) -> CheckResult {
+        let mut previous = result;
+        self.change_own_results(|own| {
+            previous =
+                std::mem::replace(own.entry(task.to_owned()).or_default().of_mut(kind), result);
+        });
+        previous
+    }
+
+    /// Removes the results of a local task that is no longer checked.
+    pub fn forget_check_results(&self, task: &str) {
+        if self.own_check_results().borrow().contains_key(task) {
+            self.change_own_results(|own| _ = own.remove(task));
+        }
+    }
+
+    /// Replaces another node's results.
+    pub fn set_node_results(&self, node: &str, results: NodeResults) {
+        let mut desired = self.desired.lock();
+        desired.checks.known.handle_results(node, results);
+        self.apply_results(desired);
+    }
+
+    /// Notes that another node's results no longer arrive.
+    pub fn lose_node_results(&self, node: &str) {
+        let mut desired = self.desired.lock();
+        if desired.checks.known.handle_silence(node) {
+            self.apply_results(desired);
+        }
+    }
+
+    /// Drops the results of nodes that are neither needed nor followed. An open stream would not
+    /// repeat its results if they were needed again.
+    pub fn forget_unused_results(&self, is_followed: impl Fn(&str) -> bool) {
+        let desired = &mut *self.desired.lock();
+        // Before the first table, any saved result may be needed.
+        if desired.generation == 0 {
+            return;
+        }
+        let needed = desired.checks.nodes.borrow();
+        desired.checks.known.retain_nodes(|node| {
+            node == desired.node.node_id || needed.contains_key(node) || is_followed(node)
+        });
+    }
+
+    /// The problems with the checks of the services that this node balances.
+    pub fn check_problems(&self) -> Vec<CheckProblem> {
+        let desired = self.desired.lock();
+        let all =
+            checked(&desired.table).flat_map(|service| desired.checks.known.problems(service));
+        all.take(NodeHealth::MAX_ENTRIES).collect()
+    }
+
+    /// Resets the TCP connections to these ports of a local task, and returns their number. Those
+    /// from its own service stay open, because they carry the replication.
+    #[boxed]
+    pub async fn close_clients(&self, service: &str, task: &str, ports: &[u16]) -> Result<usize> {
+        let Some(netns) = self.netns_of(task) else { return Ok(0) };
+        let members = self.member_addresses(service);
+        let ports = ports.to_vec();
+        let is_client = move |socket: &Connected| {
+            socket.transport == Transport::Tcp
+                && ports.contains(&socket.local.port())
+                && !socket.peer.ip().is_loopback()
+                && !members.contains(&socket.peer.ip())
+        };
+        Ok(spawn_blocking(move || NetNs::open(&netns)?.run_in(|| destroy_sockets(is_client))?)
+            .await??)
+    }
+
+    fn member_addresses(&self, service: &str) -> BTreeSet<IpAddr> {
+        let table = Arc::clone(&self.desired.lock().table);
+        let tasks = table.services.get(service).into_iter().flat_map(|service| &service.tasks);
+        tasks.flat_map(|task| &task.networks).flat_map(addresses).collect()
+    }
+
+    fn change_own_results(&self, change: impl FnOnce(&mut NodeResults)) {
+        let mut desired = self.desired.lock();
+        let node = desired.node.node_id.clone();
+        let mut own = desired.checks.own.borrow().clone();
+        change(&mut own);
+        own.retain(|task, _| desired.local.contains_key(task));
+        desired.checks.own.send_replace(own.clone());
+        desired.checks.known.handle_results(&node, own);
+        self.apply_results(desired);
+    }
+
+    fn apply_results(&self, mut desired: parking_lot::MutexGuard<'_, DesiredState>) {
+        let before = Arc::clone(&desired.table);
+        desired.checks.known.forget_former_primaries(&before);
+        if let Err(error) = desired.checks.save() {
+            tracing::warn!("cannot save the results of readiness checks: {error:#}");
+            // No results are safer than outdated ones.
+            let _ = std::fs::remove_file(&desired.checks.file);
+        }
+        let table = desired.checks.apply_to(&before);
+        if table != *before {
+            desired.table = Arc::new(table);
+            drop(desired);
+            self.request_table_update();
+        }
+    }
+}
