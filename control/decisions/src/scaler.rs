@@ -145,7 +145,11 @@ impl Scaler {
         let silent = SilentNodes::of(state, sight);
         let changes = self.services.iter_mut().filter_map(|(id, scaled)| {
             let service = state.services.get(id)?;
-            let gap = scaled.scaling.counts_requests().then(|| silent.gap(service)).flatten();
+            let gap = scaled
+                .scaling
+                .counts_requests()
+                .then(|| silent.gap(service, &scaled.scaling))
+                .flatten();
             scaled.gap = gap.map(|gap| (scaled.gap.as_ref().map_or(now, |(since, _)| *since), gap));
             let replicas = scaled.replicas(state, service, now);
             (replicas != replicas_of(&service.spec)).then(|| with_replicas(service, replicas))

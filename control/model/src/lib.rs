@@ -152,8 +152,8 @@ pub use rows::{
     WrongBase, row_digest,
 };
 pub use scaling::{
-    MAX_REPLICAS, SCALE_CPU_LABEL, Scaling, ScalingError, replicas_of, scaling_warnings,
-    set_replicas, with_scaled_replicas,
+    MAX_REPLICAS, SCALE_CPU_LABEL, Scaling, ScalingError, connections_wait, replicas_of,
+    scaling_warnings, set_replicas, with_scaled_replicas,
 };
 pub use shared::{Services, SharedMap, Tasks};
 pub use sharing::{NodeAbilities, PlacementGroup, SharedNetwork};

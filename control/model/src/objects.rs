@@ -223,7 +223,7 @@ pub struct NodeDescription {
     /// Whether it asks other nodes which connections are their proxies', and tells them of its own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_drains: bool,
-    /// Whether it runs and obeys readiness checks.
+    /// Whether it runs and obeys readiness checks, and lets connections wait for their service.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_checks: bool,
     /// Whether it enforces bans, and as a manager keeps them.

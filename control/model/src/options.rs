@@ -25,7 +25,8 @@ pub use shoal_labels::HTTP_PORTS as HTTP_PORTS_LABEL;
 use shoal_labels::{
     AFFINITY, AFFINITY_TIMEOUT, ALGORITHM, ALLOW_FROM, ALLOW_TO, CANARY_HEADER, CANARY_WEIGHT,
     DNS_NETWORKS as NETWORKS, DNS_PORTS as PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT,
-    POLICY_LIMITED as LIMITED, PREFER, PREFER_LOCAL, SCALE_MIN, SPILL_AT, TRANSPORT, WATCH, name,
+    POLICY_LIMITED as LIMITED, PREFER, PREFER_LOCAL, SCALE_MIN, SPILL_AT, TRANSPORT, WAIT, WATCH,
+    name,
 };
 use std::{collections::BTreeMap, net::IpAddr, str::FromStr};
 
@@ -55,6 +56,8 @@ const DEFAULT_AFFINITY: u32 = 10_800;
 const MAX_AFFINITY: u32 = 86_400;
 /// Open connections or requests at which a near task counts as overloaded.
 const DEFAULT_SPILL_AT: u16 = 100;
+/// Linux gives up on an unanswered SYN after about 130 s.
+const MAX_WAIT_SECONDS: u8 = 120;
 /// Maximum number of services in one policy.
 pub const MAX_ALLOWED_SERVICES: usize = 64;
 /// Maximum number of named ports of a service.
@@ -164,6 +167,9 @@ pub struct ServiceOptions {
     /// Set if the nearest tasks are preferred: the load of each at which traffic spills over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub near_limit: Option<u16>,
+    /// How long a new TCP connection waits for a task to accept it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_seconds: Option<u8>,
     /// Whether tasks must pass a readiness check. This is set even if this version cannot read the
     /// check, so that unchecked tasks get no traffic.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -348,6 +354,12 @@ impl ServiceOptions {
                 self.near_limit = self.near_limit.and(Some(limit));
             }
             shoal_labels::CHECK => self.is_checked = true,
+            WAIT => {
+                let time = seconds(&word).and_then(|time| u8::try_from(time).ok());
+                let time = time.filter(|time| (1..=MAX_WAIT_SECONDS).contains(time));
+                self.wait_seconds =
+                    Some(time.ok_or_else(|| refused(WAIT, "a time from 1s to 2m"))?);
+            }
             TRANSPORT => {
                 self.transport = match word.as_str() {
                     "tunnel" => Transport::Tunnel,

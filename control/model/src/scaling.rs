@@ -1,21 +1,25 @@
 //! The labels by which a service's replicas follow its load.
 use crate::{
     HTTP_HOST_LABEL, HTTP_PORTS_LABEL, Mode, ServiceOptions, docker, host_mode_ports,
-    option_labels, options::seconds, publishes_ports, uses_vip,
+    option_labels, options::seconds, publishes_ports, requested_ports, uses_vip,
 };
 pub use shoal_labels::SCALE_CPU as SCALE_CPU_LABEL;
 use shoal_labels::{
     SCALE_DOWN_AFTER as DOWN_AFTER, SCALE_MAX as MAX, SCALE_MIN as MIN, SCALE_REQUESTS as REQUESTS,
+    WAIT,
 };
 use std::time::Duration;
 
 const KNOWN: [&str; 5] = [MIN, MAX, REQUESTS, SCALE_CPU_LABEL, DOWN_AFTER];
+const TCP: u8 = 6;
 
 /// Maximum number of replicas of one service.
 pub const MAX_REPLICAS: u64 = 10_000;
 /// The time for which Kubernetes' autoscaler waits, too.
 const DEFAULT_DOWN_AFTER: Duration = Duration::from_secs(300);
 const MAX_DOWN_AFTER: Duration = Duration::from_secs(24 * 3_600);
+/// Nodes report open connections once a second, and a late report must not stop a task in use.
+const MIN_TCP_DOWN_AFTER: Duration = Duration::from_secs(5);
 
 /// How a service's replicas follow its load.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -112,20 +116,13 @@ impl Scaling {
         let mut labels = spec.labels.iter().flatten().map(|(label, _)| label.as_str());
         let is_for_proxy =
             |label: &str| label == HTTP_PORTS_LABEL || shoal_labels::asks_for_route(label);
-        if self.counts_requests() && !labels.any(is_for_proxy) {
-            let (label, need) = match self.min {
-                0 => (MIN, "with 0, a request has to wait in a proxy while a task starts"),
-                _ => (REQUESTS, "only a proxy counts requests"),
-            };
+        let has_proxy = labels.any(is_for_proxy);
+        if self.requests.is_some() && !has_proxy {
             let remedy = format!("add {HTTP_PORTS_LABEL}, or a route by {HTTP_HOST_LABEL}");
-            return refuse(label, format!("{need}: {remedy}"));
+            return refuse(REQUESTS, format!("only a proxy counts requests: {remedy}"));
         }
-        if self.min == 0 && has_published_ports(spec) {
-            let reason = format!(
-                "with 0, connections to published ports would neither start a task nor keep one: \
-                 give the service a route by {HTTP_HOST_LABEL} instead of the ports, or a minimum of 1"
-            );
-            return refuse(MIN, reason);
+        if self.min == 0 {
+            self.check_waking(spec, has_proxy)?;
         }
         let options = option_labels(spec.labels.iter().flatten());
         if self.min == 0 && ServiceOptions::from_accepted_labels(&options).canary.is_some() {
@@ -154,6 +151,41 @@ impl Scaling {
         }
     }
 
+    /// Checks that clients can wake the service, and keep it awake.
+    fn check_waking(
+        &self,
+        spec: &docker::ServiceSpec,
+        has_proxy: bool,
+    ) -> Result<(), ScalingError> {
+        if !connections_wait(spec) {
+            if !has_proxy {
+                let reason = format!(
+                    "with 0, a client has to wait in a proxy or in the load balancer while a task \
+                     starts: add {WAIT}, {HTTP_PORTS_LABEL}, or a route by {HTTP_HOST_LABEL}"
+                );
+                return refuse(MIN, reason);
+            }
+            if publishes_ports(spec) {
+                let reason =
+                    format!("with 0, published ports wake the service only if you add {WAIT}");
+                return refuse(MIN, reason);
+            }
+        } else if self.down_after < MIN_TCP_DOWN_AFTER {
+            return refuse(
+                DOWN_AFTER,
+                format!("with {WAIT}, specify at least {MIN_TCP_DOWN_AFTER:?}"),
+            );
+        }
+        let has_udp = requested_ports(spec).iter().any(|port| port.protocol != TCP);
+        if has_udp || !host_mode_ports(spec).is_empty() {
+            return refuse(
+                MIN,
+                "with 0, published ports for UDP or in host mode would not wake the service",
+            );
+        }
+        Ok(())
+    }
+
     /// Whether it depends on what the proxies count.
     pub fn counts_requests(&self) -> bool {
         self.min == 0 || self.requests.is_some()
@@ -176,6 +208,11 @@ fn value<T>(
         None => refuse(label, format!("{text:?} is not allowed; specify {allowed}")),
         value => Ok(value),
     }
+}
+
+/// Whether new TCP connections wait for a task of this service.
+pub fn connections_wait(spec: &docker::ServiceSpec) -> bool {
+    spec.labels.as_ref().is_some_and(|labels| labels.contains_key(WAIT))
 }
 
 fn has_published_ports(spec: &docker::ServiceSpec) -> bool {

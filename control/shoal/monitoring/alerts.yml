@@ -65,7 +65,7 @@ groups:
           description: "Packets are lost between the nodes. Compare shoal_lb_drops_total and shoal_overlay_drops_total."
 
       - alert: ShoalPacketsDropped
-        expr: sum by (instance, reason) (rate(shoal_lb_drops_total{reason!="syn_retried"}[5m])) > 10
+        expr: sum by (instance, reason) (rate(shoal_lb_drops_total{reason!~"syn_retried|waiting"}[5m])) > 10
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -28,6 +28,12 @@ impl Attempts {
         taken.map(|one| (one.key, one.attempt)).collect()
     }
 
+    /// Returns the recorded SYN of a flow.
+    pub(crate) fn get(&self, key: &FlowKey) -> Option<Attempt> {
+        let entry = self.0.copy(attempt_index(key) % self.0.entries())?;
+        (entry.key == *key).then_some(entry.attempt)
+    }
+
     /// Records a SYN at the same index as the programs.
     pub fn insert(&mut self, key: FlowKey, attempt: Attempt) {
         self.0.replace(attempt_index(&key) % self.0.entries(), AttemptEntry { key, attempt });

@@ -273,6 +273,8 @@ fn add_vip<'a>(
     if let Some(choice) = choice {
         (value.has_options, value.choice) = (1, choice);
     }
+    value.choice.wait_seconds =
+        services.get(&vip.service).map_or(0, |service| service.wait_seconds);
     if services.get(&vip.service).is_some_and(|service| service.policy.is_some()) {
         value.policy = id(&vip.service);
     }
@@ -336,6 +338,7 @@ fn add_ports<'a>(
             affinity: u8::from(options.is_some_and(|service| service.affinity != 0)),
             closed: u8::from(policy.is_some_and(|policy| !policy.outside)),
             by_address,
+            wait_seconds: options.map_or(0, |service| service.wait_seconds),
             subsets: port_tasks::subsets(&shares),
             ..PublishedPort::default()
         };

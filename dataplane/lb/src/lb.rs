@@ -3,8 +3,10 @@ mod clients;
 mod destinations;
 mod release;
 mod resizing;
+mod waiting;
 
 pub use destinations::Seen;
+pub use waiting::Wakes;
 
 use crate::{
     Contents, Counters, DirectTable, Ejection, Events, FlowSettings, FlowSweeper, FlowUsage, Hook,
@@ -498,10 +500,10 @@ impl Lb {
         mem::take(&mut self.removed_addresses)
     }
 
-    /// Whether a container's TCP connection was moved away from the task at its peer's address.
-    /// This happens when that task refuses the connection or does not answer.
-    pub fn is_retried(&self, local: SocketAddr, peer: SocketAddr) -> bool {
-        self.maps.program_maps.is_retried(local, peer)
+    /// The address that a container's TCP connection really goes to. It differs from the socket's
+    /// peer if the connection has waited at a VIP, or was retried at another backend.
+    pub fn backend_of(&self, local: SocketAddr, peer: SocketAddr) -> IpAddr {
+        self.maps.program_maps.translation(local, peer).unwrap_or(peer.ip())
     }
 
     /// The contents of the maps, read from the kernel.

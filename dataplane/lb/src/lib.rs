@@ -78,7 +78,7 @@ pub use heap::trim_heap;
 pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, problems};
 pub use ids::service_hashes;
 pub use incremental::incremental;
-pub use lb::{Lb, LbConfig, Seen};
+pub use lb::{Lb, LbConfig, Seen, Wakes};
 pub use loopback::attach_to_loopback;
 pub use maps::Maps;
 pub use options::{Algorithm, AllowedPort, CanaryEntry, PolicyEntry, ServiceEntry};

@@ -36,7 +36,7 @@ use shoal_maps::{
     FLOATING, FloatingAddresses, MAX_MACS, MAX_SEGMENTS, MacKey, Member, MemberKey, Segment,
     SegmentSubnet, Station,
 };
-use shoal_maps::{HTTP_FILTER_WORDS, HttpPortKey, MAX_HTTP_PORTS, plain};
+use shoal_maps::{HTTP_FILTER_WORDS, HttpPortKey, MAX_HTTP_PORTS, plain, waiting};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 /// `BPF_NOEXIST`: an existing counter stays.
@@ -58,7 +58,7 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 66] = [
+pub(crate) const SHAPES: [Shape; 69] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
     shape::<CallerKey, Caller>("CALLERS", MAX_CALLERS),
@@ -87,6 +87,9 @@ pub(crate) const SHAPES: [Shape; 66] = [
     shape::<u32, AttemptEntry>("ATTEMPTS", MAX_ATTEMPTS),
     shape::<EjectedKey, Ejection>("EJECTIONS", MAX_EJECTED),
     shape::<u32, u64>("EJECTED_UNTIL", 1),
+    shape::<u64, u64>("WAITING", waiting::MAX_WAITING),
+    shape::<u64, u64>("LAST_WAKES", waiting::MAX_WOKEN),
+    shape::<(), ()>("WAKES", waiting::WAKES_BYTES),
     shape::<UdpForwardKey, UdpForward>("UDP_FORWARD", MAX_UDP_FLOWS),
     shape::<UdpReverseKey, UdpReverse>("UDP_REVERSE", MAX_UDP_FLOWS),
     shape::<AffinityKey, Affinity>("AFFINITIES", MAX_AFFINITIES),

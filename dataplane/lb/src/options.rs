@@ -19,6 +19,8 @@ pub struct ServiceEntry {
     pub prefer_local: bool,
     /// Ids of further tasks that are preferred in the same way.
     pub preferred: BTreeSet<String>,
+    /// How long a new TCP connection waits for a backend; 0: it is refused.
+    pub wait_seconds: u8,
     /// Services that get a share of its connections.
     pub canaries: Vec<CanaryEntry>,
     /// Which clients may open connections to it; `None`: all on a common network.
@@ -79,6 +81,7 @@ impl ServiceEntry {
             affinity: 0,
             prefer_local: false,
             preferred: BTreeSet::new(),
+            wait_seconds: 0,
             canaries: Vec::new(),
             policy: None,
         }

@@ -14,7 +14,7 @@ use shoal_maps::{
     Flow, FlowAction, FlowKey, FragmentPorts, RoundRobinKey, UdpForward, UdpForwardKey, UdpReverse,
     UdpReverseKey,
 };
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// Maps that the programs write. Apart from tests, user space writes only `timeouts`.
 pub struct ProgramMaps {
@@ -28,6 +28,8 @@ pub struct ProgramMaps {
     pub fragments: HashMap<MapData, FlowKey, FragmentPorts>,
     /// `ATTEMPTS`.
     pub attempts: Attempts,
+    /// `WAITING`.
+    pub waiting: HashMap<MapData, u64, u64>,
     /// `EJECTED_UNTIL`.
     pub ejected_until: Array<MapData, u64>,
     /// `AFFINITIES`.
@@ -51,6 +53,7 @@ impl ProgramMaps {
             timeouts: take(ebpf, "FLOW_TIMEOUTS")?,
             fragments: take(ebpf, "FRAGMENTS")?,
             attempts: Attempts::take(ebpf)?,
+            waiting: take(ebpf, "WAITING")?,
             ejected_until: take(ebpf, "EJECTED_UNTIL")?,
             affinities: take(ebpf, "AFFINITIES")?,
             round_robin: take(ebpf, "ROUND_ROBIN")?,
@@ -60,18 +63,11 @@ impl ProgramMaps {
         })
     }
 
-    /// Whether a TCP connection was moved to another backend than its socket's.
-    pub(crate) fn is_retried(&self, local: SocketAddr, peer: SocketAddr) -> bool {
-        let key = FlowKey {
-            source: local.ip().into(),
-            destination: peer.ip().into(),
-            source_port: local.port().to_be_bytes(),
-            destination_port: peer.port().to_be_bytes(),
-            protocol: Protocol::Tcp.number(),
-            pad: [0; 3],
-        };
-        let flow = self.flows.get(&key, 0);
-        flow.is_ok_and(|flow| flow.action == FlowAction::Retried as u32)
+    /// The backend to which a TCP connection's packets are translated, if they are.
+    pub(crate) fn translation(&self, local: SocketAddr, peer: SocketAddr) -> Option<IpAddr> {
+        let flow = self.flows.get(&tcp_flow(local, peer), 0).ok()?;
+        let to_backend = [FlowAction::Retried as u32, FlowAction::VipForward as u32];
+        to_backend.contains(&flow.action).then(|| flow.address.into())
     }
 
     /// Reads all maps. Takes some tenths of a second when they are full. Entries that are added or
@@ -98,6 +94,7 @@ impl ProgramMaps {
             fragments: entries(&self.fragments).map_err(failed("read", "FRAGMENTS"))?,
             flows: entries(&self.flows).map_err(failed("read", "FLOWS"))?,
             attempts: self.attempts.read(),
+            waiting: entries(&self.waiting).map_err(failed("read", "WAITING"))?,
             ejected: entries(ejected).map_err(failed("read", "EJECTIONS"))?,
             ejected_until: self
                 .ejected_until
@@ -113,6 +110,17 @@ impl ProgramMaps {
             udp_forward: entries(&self.udp_forward).map_err(failed("read", "UDP_FORWARD"))?,
             udp_reverse: entries(&self.udp_reverse).map_err(failed("read", "UDP_REVERSE"))?,
         })
+    }
+}
+
+pub(crate) fn tcp_flow(local: SocketAddr, peer: SocketAddr) -> FlowKey {
+    FlowKey {
+        source: local.ip().into(),
+        destination: peer.ip().into(),
+        source_port: local.port().to_be_bytes(),
+        destination_port: peer.port().to_be_bytes(),
+        protocol: Protocol::Tcp.number(),
+        pad: [0; 3],
     }
 }
 

@@ -82,6 +82,7 @@ impl Machine {
             "SEEN" => growing(16_384, Growth::WithUse),
             "AFFINITIES" | "EXPECTED_REPLY" | "UDP_FORWARD" | "UDP_REVERSE" => lru(4_096),
             "EJECTIONS" | "FRAGMENTS" | "GROUP_RATES" | "MACS" | "ROUND_ROBIN" => lru(1_024),
+            "LAST_WAKES" | "WAITING" => lru(1_024),
             // `shoal net` cannot open the first two again, and indexes of the others are hashes.
             "ANSWERS" | "RESOLVED" | "ATTEMPTS" => fixed(self.scaled(max)),
             "SOCKET_CACHE" => fixed(self.by_cpus(2_048, max)),

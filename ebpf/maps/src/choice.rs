@@ -37,8 +37,11 @@ pub struct Choice {
     pub algorithm: u8,
     /// 1: backends on this node are preferred.
     pub prefer_local: u8,
+    /// How long a new TCP connection waits for a backend; 0: it is refused. This applies even
+    /// without [`crate::Vip::has_options`].
+    pub wait_seconds: u8,
     /// Zero.
-    pub pad: [u8; 2],
+    pub pad: u8,
 }
 
 /// The backends of one service among those of a VIP.

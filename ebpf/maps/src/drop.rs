@@ -49,10 +49,12 @@ pub enum DropReason {
     MulticastRate = 18,
     /// To an address outside the cluster that the list of the sender's service does not have.
     NotAllowed = 19,
+    /// Not an error: a SYN or its refusal, while the connection waits for a backend.
+    Waiting = 20,
 }
 
 /// Every reason with its label in metrics.
-pub const DROP_REASONS: [(DropReason, &str); 20] = [
+pub const DROP_REASONS: [(DropReason, &str); 21] = [
     (DropReason::Malformed, "malformed"),
     (DropReason::NotIp, "not_ip"),
     (DropReason::SpoofedSource, "spoofed_source"),
@@ -73,4 +75,5 @@ pub const DROP_REASONS: [(DropReason, &str); 20] = [
     (DropReason::ClientRefused, "client_refused"),
     (DropReason::MulticastRate, "multicast_rate"),
     (DropReason::NotAllowed, "not_allowed"),
+    (DropReason::Waiting, "waiting"),
 ];

@@ -37,6 +37,7 @@ mod segment;
 mod service;
 mod tail_calls;
 mod tcp;
+pub mod waiting;
 mod workers;
 mod xdp;
 

@@ -170,8 +170,10 @@ pub struct PublishedPort {
     /// 1: the port is published on single addresses, each with an entry of its own. Then the other
     /// fields count only in the routing mesh, for the packets that other nodes pass on.
     pub by_address: u8,
+    /// How long a new TCP connection waits for a backend; 0: it is refused.
+    pub wait_seconds: u8,
     /// Zero.
-    pub pad: [u8; 3],
+    pub pad: [u8; 2],
     /// The tasks of the service's canaries, then its own; unused ones are zero. The tasks
     /// themselves are in map `PORT_TASKS`.
     pub subsets: [PortSubset; MAX_SUBSETS],

@@ -79,7 +79,10 @@ fn route(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
             Some(_) if packet.fragment && !packet.has_ports() => {
                 return Err(DropReason::Fragment.into());
             }
-            Some(vip) if vip.count == 0 && packet.protocol == TCP => {
+            // Connections that have waited are translated here, and must outlast their task's drain.
+            Some(vip)
+                if vip.count == 0 && packet.protocol == TCP && vip.choice.wait_seconds == 0 =>
+            {
                 return Err(tail_calls::reset(packet, DropReason::NoBackend));
             }
             Some(_) => return Err(tail_calls::tail_call(packet, SERVICE)),
@@ -174,6 +177,9 @@ fn to_vip(
     }
     let address = match usable(packet, known)? {
         Some(address) => address,
+        None if vip.count == 0 && packet.protocol == TCP => {
+            return Err(tail_calls::reset(packet, DropReason::NoBackend));
+        }
         None => choose(packet, vip, client)?,
     };
     to_backend(packet, &address)

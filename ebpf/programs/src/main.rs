@@ -76,6 +76,7 @@ mod trim;
 mod unreachable;
 mod uplink;
 mod vlan;
+mod waiting;
 mod watch;
 
 use aya_ebpf::{

@@ -37,6 +37,7 @@ use crate::{
     packet::{Packet, Syn, TCP, TCP_SEQUENCE, Verdict},
     random, records,
     rewrite::{self, End},
+    tail_calls, waiting,
 };
 
 /// How long a backend may take to answer a SYN, ns. Clients wait for a second before they
@@ -76,6 +77,10 @@ pub(crate) fn record_attempt(packet: &Packet<'_>) -> Result<Option<&'static Flow
     };
     if insert_attempt(&Entry::of(packet)?.key, &attempt) != 0 {
         return Ok(None);
+    }
+    // The socket's backend is gone, and the connection may wait for its successor.
+    if found!(VIPS, &record.vip).is_some_and(|vip| vip.count == 0 && vip.choice.wait_seconds != 0) {
+        return Err(tail_calls::reset(packet, DropReason::NoBackend));
     }
     retry_unanswered(packet)
 }
@@ -162,12 +167,10 @@ pub(crate) fn handle_syn_answer(packet: &Packet<'_>, from: u64) -> Result<(), Re
     let refuser = attempt.task;
     let hook = if packet.base == 0 { EventHook::Overlay } else { EventHook::Container };
     events::packet(packet, hook, EventVerdict::Ejected, refuser);
-    if attempt.refused != 0 {
-        return Ok(());
-    }
+    let was_retried = attempt.refused != 0;
     attempt.refused = 1;
-    if prepare_retry(packet, attempt) == 0 {
-        return Ok(());
+    if was_retried || prepare_retry(packet, attempt) == 0 {
+        return waiting::hold_refusal(packet);
     }
     // If the other backend is chosen only at the next SYN, it is not known yet.
     let other = if attempt.task == refuser { 0 } else { attempt.task };
@@ -342,7 +345,7 @@ fn insert_attempt(key: &FlowKey, attempt: &Attempt) -> u64 {
 
 /// The attempt of a flow, unless another flow has replaced it.
 #[inline(always)]
-fn attempt(key: &FlowKey) -> Option<*mut Attempt> {
+pub(crate) fn attempt(key: &FlowKey) -> Option<*mut Attempt> {
     let found = find_attempt(key);
     if found.is_null() { None } else { Some(found) }
 }
@@ -416,6 +419,6 @@ fn recount(packet: &Packet<'_>, stats: u32, task: u64) {
 }
 
 #[inline(always)]
-fn sequence(packet: &Packet<'_>) -> Result<u32, Refusal> {
+pub(crate) fn sequence(packet: &Packet<'_>) -> Result<u32, Refusal> {
     packet.load(packet.transport + TCP_SEQUENCE).map(u32::from_be_bytes)
 }

@@ -3,7 +3,7 @@
 use aya_ebpf::programs::TcContext;
 use shoal_maps::{ANSWER, AnswerKind, DropReason};
 
-use crate::{Refusal, deliver, maps::PROGRAMS, packet::Packet, reset, too_big};
+use crate::{Refusal, deliver, maps::PROGRAMS, packet::Packet, reset, too_big, waiting};
 
 /// Passes the packet to the program at an index of `PROGRAMS`. Returns only if there is no such
 /// program.
@@ -62,6 +62,9 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     packet.read_untagged()?;
     // A container or process of this node has connected to the node itself.
     let itself = packet.source == packet.destination;
+    if kind == RESET && number == DropReason::NoBackend as u32 {
+        waiting::hold_syn(&packet)?;
+    }
     match kind {
         RESET => reset::answer(&mut packet, number)?,
         TOO_BIG => too_big::answer(&mut packet, number)?,

@@ -52,6 +52,8 @@ labels! {
             "`near`: the [nearest tasks](../network/service-mesh.md#nearest-tasks-first) come first, by measured round trip";
         SPILL_AT "shoal.lb.spill-at" [Service] PLAIN Form("`1` to `65535`"), "`100`",
             "open connections or requests for each near task at which traffic also goes to other tasks; needs `prefer=near`";
+        WAIT "shoal.lb.wait" [Service] PLAIN Form("`1s` to `2m`"), "none",
+            "new TCP connections [wait this long](../network/waiting-connections.md) for a task to accept them, and wake a service that is scaled to zero";
         CANARY_OF "shoal.lb.canary-of" [Service] PLAIN Form("a service"), "none",
             "this service gets a [share of that service's traffic](../network/service-mesh.md#canaries)";
         CANARY_WEIGHT "shoal.lb.canary-weight" [Service] PLAIN Form("`0` to `100`"), "`0`",

@@ -31,6 +31,7 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | CHECK_SINGLE
         | SECOND_NAME
         | SECOND_CHECK
+        | WAIT
         | CANARY_WEIGHT
         | CANARY_HEADER
         | TRANSPORT

@@ -1,6 +1,6 @@
 //! What `service explain` says of scaling.
 use super::{REQUEST_HORIZON, Scaled, Scaler};
-use shoal_model::{Scaling, Service, State, Timestamp, replicas_of};
+use shoal_model::{Scaling, Service, State, Timestamp, connections_wait, replicas_of};
 
 impl Scaler {
     /// Sentences on a service's bounds, its load, and what comes next. None if it is not scaled.
@@ -11,10 +11,12 @@ impl Scaler {
         let Scaling { min, max, requests, millicores, .. } = scaled.scaling;
         let mut all = vec![format!("autoscaling sets the replicas, from {min} to {max}")];
         if replicas_of(&service.spec) == 0 && min == 0 {
-            all.push(
-                "the service is scaled to zero: the next request through a proxy starts a task"
-                    .to_owned(),
-            );
+            let call = if connections_wait(&service.spec) {
+                "TCP connection"
+            } else {
+                "request through a proxy"
+            };
+            all.push(format!("the service is scaled to zero: the next {call} starts a task"));
             return all;
         }
         all.extend(requests.map(|each| {
@@ -55,7 +57,8 @@ impl Scaled {
         let seconds = left.as_secs();
         match present {
             1 if need <= 1 => {
-                Some(format!("without a request the service scales to zero in {seconds} s"))
+                let call = if connections_wait(&service.spec) { "connection" } else { "request" };
+                Some(format!("without a {call} the service scales to zero in {seconds} s"))
             }
             _ => (need < present)
                 .then(|| format!("at this load the service scales down in {seconds} s")),

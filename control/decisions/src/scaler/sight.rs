@@ -3,7 +3,8 @@
 use crate::network_of;
 use shoal_labels::name;
 use shoal_model::{
-    HTTP_PORTS_LABEL, Node, NodeState, Service, State, attachments, uses_routing_mesh,
+    HTTP_PORTS_LABEL, Node, NodeState, Scaling, Service, State, attachments, connections_wait,
+    uses_routing_mesh,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -68,6 +69,8 @@ pub(super) struct SilentNodes<'a> {
     sight: &'a Sight,
     /// One for each network that has any, by its id.
     on: BTreeMap<&'a str, &'a Node>,
+    /// One of them. Any node may get connections to a published port.
+    any: Option<&'a Node>,
 }
 
 impl<'a> SilentNodes<'a> {
@@ -84,19 +87,23 @@ impl<'a> SilentNodes<'a> {
                 .flat_map(|one| one.networks.iter().map(|at| &at.network_id).chain(&one.reaches));
             on.extend(of_tasks.chain(of_others).map(|network| (network.as_str(), node)));
         }
-        SilentNodes { state, sight, on }
+        SilentNodes { state, sight, on, any: state.nodes.values().find(silent) }
     }
 
-    pub(super) fn gap(&self, service: &Service) -> Option<Gap> {
+    pub(super) fn gap(&self, service: &Service, scaling: &Scaling) -> Option<Gap> {
         let (state, spec) = (self.state, &service.spec);
         let has_ports = spec.labels.as_ref().is_some_and(|all| all.contains_key(HTTP_PORTS_LABEL));
         let is_routed = self.sight.routed.contains(&service.id);
-        if !has_ports && !is_routed {
+        let counts_connections = scaling.min == 0 && connections_wait(spec);
+        let needs_proxy = !counts_connections || scaling.requests.is_some();
+        if needs_proxy && !has_ports && !is_routed {
             return Some(Gap::NoProxy);
         }
         let own = attachments(spec).iter().filter_map(|at| network_of(state, at));
         let ingress = state.ingress().filter(|_| is_routed && uses_routing_mesh(spec));
-        let node = own.chain(ingress).find_map(|network| self.on.get(network.id.as_str()))?;
+        let node = own.chain(ingress).find_map(|network| self.on.get(network.id.as_str()));
+        let entrance = if counts_connections && uses_routing_mesh(spec) { self.any } else { None };
+        let node = node.copied().or(entrance)?;
         let name = node.hostname().to_owned();
         Some(match node.status.state {
             _ if self.sight.incomplete.contains(&node.id) => Gap::Incomplete(name),

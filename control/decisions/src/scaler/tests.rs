@@ -230,3 +230,17 @@ fn the_explanation_foretells_fewer_replicas_and_sleep() {
     assert!(after(19, 0.0).ends_with("the service scales to zero in 1 s"));
     assert!(after(1, 0.0).contains("the service is scaled to zero: the next request"));
 }
+
+#[test]
+fn a_service_whose_connections_wait_sleeps_without_a_proxy_once_all_nodes_report() {
+    let mut cluster = Cluster::new(1, &[("min", "0"), ("max", "1")]);
+    cluster.world.set_service("web", |service| {
+        service.spec.labels.get_or_insert_default().insert("shoal.lb.wait".into(), "9s".into());
+    });
+    cluster.sight.routed.clear();
+    cluster.sight.reporting.remove("b");
+    assert_eq!(cluster.pass(60, 0.0), [0; 0]);
+    cluster.sight.reporting.insert("b".into());
+    assert_eq!(cluster.pass(60, 0.0), [0]);
+    assert_eq!(cluster.faults(), []);
+}

@@ -207,3 +207,15 @@ fn a_spill_limit_needs_the_preference_for_near_tasks() {
     assert!(parse(&[(PREFER, "near"), (SPILL_AT, "0")]).is_err());
     assert!(parse(&[(PREFER, "nearest")]).is_err());
 }
+
+#[test]
+fn connections_wait_for_whole_seconds_and_at_most_two_minutes() {
+    let wait = |value: &str| {
+        let labels = BTreeMap::from([("shoal.lb.wait".to_owned(), value.to_owned())]);
+        ServiceOptions::parse(&labels).map(|options| options.wait_seconds)
+    };
+    assert_eq!(wait("2m"), Ok(Some(120)));
+    for value in ["0s", "500ms", "121s", "5m", "true"] {
+        assert!(wait(value).unwrap_err().to_string().contains("from 1s to 2m"), "{value}");
+    }
+}

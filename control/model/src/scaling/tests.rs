@@ -78,3 +78,16 @@ fn a_users_number_is_only_the_first_and_is_warned_of_later() {
     let published = spec("max=2,requests=1,shoal.http.ports=80", published);
     assert!(scaling_warnings(None, &published)[0].contains("not counted"));
 }
+
+#[test]
+fn a_service_whose_connections_wait_may_sleep_without_a_proxy() {
+    let refusal = |more: &str, protocol: &str| {
+        let ports = json!({"EndpointSpec": {"Ports": [{"TargetPort": 80, "Protocol": protocol}]}});
+        let parsed = Scaling::parse(&spec(&format!("min=0,shoal.lb.wait=9s,{more}"), ports));
+        parsed.err().map(|error| error.to_string()).unwrap_or_default()
+    };
+    assert_eq!(refusal("", "tcp"), "");
+    assert!(refusal("", "udp").contains("would not wake"));
+    assert!(refusal("down-after=1s", "tcp").contains("at least 5s"));
+    assert!(refusal("max=2,requests=5", "tcp").contains("only a proxy counts"));
+}

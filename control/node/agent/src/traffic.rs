@@ -6,7 +6,8 @@ use crate::{bans::is_of_earlier_version, container::task_of, runner::RunnerConte
 use prost::Message as _;
 use shoal_common::tick;
 use shoal_model::{NodeAssignment, SCALE_CPU_LABEL};
-use shoal_routes::Traffic;
+use shoal_network::SleeperWatch;
+use shoal_routes::{ServiceTraffic, Traffic};
 use shoal_rpc::{MAX_TRAFFIC_REPORT, TrafficReport, dispatcher_client::DispatcherClient};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,6 +26,8 @@ use tonic::transport::Channel;
 const CPU_PERIOD: Duration = Duration::from_secs(2);
 /// Time between two reports that figures are missing.
 const GAP_PERIOD: Duration = Duration::from_secs(1);
+/// Keeps floods to many sleeping services well below the rate of reports that the leader accepts.
+const CONNECTIONS_PAUSE: Duration = Duration::from_millis(200);
 /// Pause after the stream has ended while the session lasts.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -42,6 +45,10 @@ pub(crate) async fn report(
         let ended = tokio::select! {
             ended = leader.report_traffic(ReceiverStream::new(queued)) => ended.map(drop),
             _ = pass_requests(&context, &reports) => Ok(()),
+            Err(error) = pass_connections(&context, &reports) => {
+                tracing::debug!("cannot report connections to sleeping services: {error:#}");
+                Ok(())
+            }
             _ = admit_gaps(&context, &reports) => Ok(()),
             _ = calls::report(&context, assignments.clone(), &reports) => Ok(()),
             _ = measure_cpu(&context, &mut assignments, &reports) => Ok(()),
@@ -68,6 +75,23 @@ async fn pass_requests(
             Err(RecvError::Lagged(_)) => reports.send(incomplete()).await.ok()?,
             Err(RecvError::Closed) => return None,
         }
+    }
+}
+
+/// Reports TCP connections to services that scale to zero. For the scaler they are like a request
+/// that waits in a proxy: they need a task, but add no load.
+async fn pass_connections(
+    context: &RunnerContext,
+    reports: &mpsc::Sender<TrafficReport>,
+) -> anyhow::Result<()> {
+    let mut sleepers = SleeperWatch::open(Arc::clone(&context.plane)).await?;
+    let waiting = ServiceTraffic { waiting: 1, ..ServiceTraffic::default() };
+    loop {
+        let services = sleepers.used().await?.into_iter().map(|id| (id, waiting.clone())).collect();
+        if let Some(report) = encoded(&Traffic { services, ..Traffic::default() }) {
+            reports.send(report).await?;
+        }
+        sleep(CONNECTIONS_PAUSE).await;
     }
 }
 
@@ -156,7 +180,7 @@ fn millicores(earlier: (Instant, u64), later: (Instant, u64)) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_routes::{ServiceTraffic, Span, Tally};
+    use shoal_routes::{Span, Tally};
 
     fn sent(tasks: usize) -> Traffic {
         let tasks = (0..tasks).map(|task| (format!("{task:025}"), Tally::default())).collect();

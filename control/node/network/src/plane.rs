@@ -28,6 +28,7 @@ mod proxy;
 mod requests;
 mod routed;
 mod single;
+mod sleepers;
 mod sweeping;
 mod unresponsive;
 mod update;
@@ -45,6 +46,7 @@ pub(crate) use plain::PLAIN_DEVICE;
 pub use plain::PlainPath;
 pub use proxy::ProxyReport;
 pub(crate) use proxy::launch;
+pub use sleepers::SleeperWatch;
 
 use crate::{Bans, Configuration};
 use crate::{

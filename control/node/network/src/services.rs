@@ -43,6 +43,7 @@ pub(crate) fn service_entries(
             affinity: options.affinity.unwrap_or(0),
             prefer_local: options.prefer_local,
             preferred: preferred(service),
+            wait_seconds: options.wait_seconds.unwrap_or(0),
             canaries: canaries.remove(service.id.as_str()).unwrap_or_default(),
             policy: options
                 .allow_from
@@ -60,7 +61,7 @@ pub(crate) fn service_entries(
                 .or_else(|| options.watches_callers.then(watched)),
         }
     });
-    entries.filter(|entry| any_policy || entry.has_options()).collect()
+    entries.filter(|entry| any_policy || entry.has_options() || entry.wait_seconds != 0).collect()
 }
 
 /// The policy of a service whose callers are recorded.

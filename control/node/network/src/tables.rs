@@ -343,11 +343,12 @@ fn may_run(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
 
 /// Whether callers on a network get a service's starting tasks. That holds on its stack's own networks
 /// while no task serves: it may become healthy only after another service has set it up. The callers
-/// of a canary have other tasks to go to.
+/// of a canary have other tasks to go to, and those of a service with a check or a wait want a ready one.
 pub(crate) fn offers_starting_tasks(service: &TableService, network: &str) -> bool {
     service.options.stack_networks.iter().any(|own| own == network)
         && service.options.canary.is_none()
         && !service.options.is_checked
+        && service.options.wait_seconds.is_none()
         && !service.tasks.iter().any(|task| task.serving)
 }
 

@@ -148,7 +148,7 @@ const ADVICE: [(&str, &str); 23] = [
 ];
 
 /// Why the load balancer's programs drop packets.
-const LB_REASONS: [(&str, &str); 20] = [
+const LB_REASONS: [(&str, &str); 21] = [
     (
         "bad_encapsulation",
         "A container sent a packet of the routing mesh, or one arrived for a task that has left.",
@@ -208,6 +208,7 @@ const LB_REASONS: [(&str, &str); 20] = [
          fits.",
     ),
     ("unroutable", "The host has no route to the address, or no address of that family."),
+    ("waiting", "No error: a new connection waits for a task, and its client sends the SYN again."),
 ];
 
 /// Why the tunnel drops packets.

@@ -47,6 +47,9 @@ impl Run<'_> {
         why: &str,
     ) -> Result<Verdict, Refusal> {
         *packet = Packet::untagged(&packet.bytes)?;
+        if reason == DropReason::NoBackend {
+            self.hold_syn(packet)?;
+        }
         let (flags, transport) = (packet.flags, packet.transport);
         if packet.protocol != TCP || packet.later || flags & RST != 0 {
             return dropped(reason, why);

@@ -64,7 +64,9 @@ impl<'a> Run<'a> {
         sender: &Endpoint,
     ) -> Result<Verdict, Refusal> {
         let (known, length) = (self.find(&packet.key()), packet.length);
-        self.to_vip(packet, vip, known, sender.task)?;
+        if let Some(reset) = self.to_vip(packet, vip, known, sender.task)? {
+            return Ok(reset);
+        }
         let verdict = self.forward(packet, sender, false)?;
         if !self.tail_called {
             self.memory.count_sent(sender.task, length);
@@ -112,7 +114,7 @@ impl<'a> Run<'a> {
                     let why = "a fragment whose first one was not seen has no ports";
                     return dropped(DropReason::Fragment, why);
                 }
-                if vip.count == 0 && packet.protocol == TCP {
+                if vip.count == 0 && packet.protocol == TCP && vip.choice.wait_seconds == 0 {
                     self.tail_called = true;
                     return self.reset(packet, DropReason::NoBackend, NO_SERVING_TASK);
                 }
@@ -121,6 +123,10 @@ impl<'a> Run<'a> {
             (_, None) => {
                 if packet.opens() {
                     self.forget_vip(packet);
+                    if self.has_lost_backend(packet) {
+                        self.tail_called = true;
+                        return self.reset(packet, DropReason::NoBackend, NO_SERVING_TASK);
+                    }
                     if let Some(flow) = self.record_attempt(packet) {
                         to_retry_backend(packet, &flow)?;
                     }
@@ -235,22 +241,28 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Returns a verdict if the packet is answered instead.
     fn to_vip(
         &mut self,
         packet: &mut Packet,
         vip: &'a Vip,
         known: Option<Flow>,
         client: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<Verdict>, Refusal> {
         if !packet.ports {
             let why = format!("a VIP accepts TCP, UDP and ping, not protocol {}", packet.protocol);
             return dropped(DropReason::NoBackend, why);
         }
         let address = match self.usable(packet, known) {
             Some(address) => address,
+            None if vip.count == 0 && packet.protocol == TCP => {
+                self.tail_called = true;
+                return self.reset(packet, DropReason::NoBackend, NO_SERVING_TASK).map(Some);
+            }
             None => self.choose(packet, vip, client)?,
         };
-        to_backend(packet, address)
+        to_backend(packet, address)?;
+        Ok(None)
     }
 
     /// The backend of a known flow, if it may still be used.

@@ -20,6 +20,8 @@ pub struct Memory {
     pub fragments: BTreeMap<FlowKey, FragmentPorts>,
     /// `ATTEMPTS`.
     pub attempts: BTreeMap<FlowKey, Attempt>,
+    /// `WAITING`.
+    pub waiting: BTreeMap<u64, u64>,
     /// `EJECTIONS`.
     pub ejected: BTreeMap<EjectedKey, Ejection>,
     /// `EJECTED_UNTIL`: monotonic time, ns, until which `EJECTIONS` may have entries that matter.

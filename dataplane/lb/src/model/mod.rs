@@ -43,6 +43,7 @@ mod run;
 mod segment;
 mod socket;
 mod uplink;
+mod waiting;
 
 pub use memory::Memory;
 pub use names::Names;

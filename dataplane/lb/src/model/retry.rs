@@ -137,6 +137,7 @@ impl<'a> Run<'a> {
         }
         self.eject(attempt.task, attempt.port, attempt.since, Failure::Refused);
         if attempt.refused != 0 {
+            self.hold_refusal(key, attempt)?;
             self.step("another backend was tried already: the refusal is passed on");
             return Ok(());
         }
@@ -144,6 +145,7 @@ impl<'a> Run<'a> {
         let retried = self.prepare_retry(packet, &mut attempt);
         self.memory.attempts.insert(key, attempt);
         if !retried {
+            self.hold_refusal(key, attempt)?;
             self.step("there is no other backend: the refusal is passed on");
             return Ok(());
         }

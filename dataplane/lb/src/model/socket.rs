@@ -114,7 +114,13 @@ impl<'a> Run<'a> {
         if self.goes_outside(socket, vip) {
             return Ok(call.address);
         }
-        let backend = self.serve(socket, call, vip, socket.protocol)?;
+        let backend = match self.serve(socket, call, vip, socket.protocol) {
+            Err(ECONNREFUSED) if socket.protocol == TCP && vip.choice.wait_seconds != 0 => {
+                self.step("the socket keeps the VIP, and its connection waits for a task");
+                return Ok(call.address);
+            }
+            served => served?,
+        };
         self.memory.count_connection(backend.task);
         self.memory.count_active(backend.task, 1);
         socket.record = Some(SocketVip {

@@ -9,6 +9,7 @@ mod kernel;
 mod random_sequences;
 mod segments;
 mod table;
+mod waiting;
 
 use shoal_common::effort::short_or_long;
 use std::{cell::RefCell, time::Instant};
@@ -107,6 +108,7 @@ fn plain_table() -> RandomTable {
     let plain = Options {
         has_destinations: false,
         watches: false,
+        waits: false,
         algorithm: Algorithm::LeastOfTwo,
         affinity: false,
         prefer_local: false,

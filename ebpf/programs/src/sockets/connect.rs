@@ -47,6 +47,12 @@ pub(crate) fn handle(ctx: &SockAddrContext, family: Family) -> i32 {
     }
     let chosen = match sockets::backend(ctx, &address, vip, protocol as u8) {
         Ok(chosen) => chosen,
+        // The packet programs hold the SYN, and translate the connection once there is a backend.
+        Err(Unreachable::NoBackend)
+            if protocol == u32::from(TCP) && vip.choice.wait_seconds != 0 =>
+        {
+            return ALLOW;
+        }
         // Clients that wait for a service try again after ECONNREFUSED, but not after EPERM. The
         // packet programs answer the SYN with a reset.
         Err(Unreachable::NoBackend)

@@ -49,6 +49,7 @@ fn start() -> Check {
         policy: None,
         has_destinations: false,
         watches: false,
+        waits: false,
     };
     let guarded = Options { policy: Some((vec![0], true)), affinity: true, ..plain.clone() };
     let table = RandomTable {

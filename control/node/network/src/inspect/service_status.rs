@@ -104,6 +104,9 @@ fn options(options: &ServiceOptions) -> BTreeMap<String, String> {
         label(PREFER, "near".to_owned());
         label(SPILL_AT, limit.to_string());
     }
+    if let Some(seconds) = options.wait_seconds {
+        label(shoal_labels::WAIT, format!("{seconds}s"));
+    }
     if options.transport == Transport::Direct {
         label(TRANSPORT, "direct".to_owned());
     }

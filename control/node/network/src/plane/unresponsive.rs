@@ -99,12 +99,17 @@ impl Plane {
         if gone.is_empty() {
             return;
         }
-        let moved = |c: &Connected| {
-            c.transport == Transport::Tcp
-                && self.with_lb(|lb| Ok(lb.is_retried(c.local, c.peer))).unwrap_or_default()
+        let unwanted = |c: &Connected| {
+            if c.transport != Transport::Tcp {
+                return gone.contains(&c.peer.ip());
+            }
+            let is_stranded = self.with_lb(|lb| {
+                let backend = lb.backend_of(c.local, c.peer);
+                Ok(gone.contains(&backend) && !lb.is_waiting(c.local, c.peer))
+            });
+            is_stranded.unwrap_or_default()
         };
         for path in namespaces {
-            let unwanted = |c: &Connected| gone.contains(&c.peer.ip()) && !moved(c);
             let closed = NetNs::open(&path)
                 .and_then(|netns| netns.run_in(|| destroy_sockets(unwanted)))
                 .and_then(|closed| closed);

@@ -69,6 +69,11 @@ impl Comparison<'_> {
         Ok(self.packets)
     }
 
+    /// Changes the tables, and keeps the connections.
+    pub(crate) fn load(&mut self, world: &RandomTable) {
+        self.kernel.load_random(world);
+    }
+
     /// Sends a packet from the node to itself.
     fn host(&mut self, bytes: &[u8]) -> Result<(), TestCaseError> {
         let trace = self.run(Program::FromHost, LOOPBACK_IFINDEX, bytes.to_vec())?;
@@ -243,7 +248,7 @@ impl Comparison<'_> {
     }
 
     /// Makes all entries of the programs' maps older.
-    fn wait(&mut self, time: u64) {
+    pub(crate) fn wait(&mut self, time: u64) {
         let Memory {
             flows,
             half_open,
@@ -253,6 +258,7 @@ impl Comparison<'_> {
             ejected_until,
             affinities,
             expected_replies,
+            waiting,
             ..
         } = self.kernel.memory();
         let earlier = |at: u64| if at == 0 { 0 } else { at.saturating_sub(time).max(1) };
@@ -279,6 +285,9 @@ impl Comparison<'_> {
         }
         for (key, at) in expected_replies {
             program_maps.expected_replies.insert(key, earlier(at), 0).expect("changed");
+        }
+        for (key, since) in waiting {
+            program_maps.waiting.insert(key, earlier(since), 0).expect("changed");
         }
         program_maps.ejected_until.set(0, earlier(ejected_until), 0).expect("changed");
         for (key, e) in ejected {
@@ -353,6 +362,7 @@ fn difference(model: &Memory, kernel: &Memory, tolerance: u64) -> Option<String>
     compare("EJECTIONS", &model.ejected, &kernel.ejected, same_ejection, &mut found);
     let same_client = |a: &Affinity, b: &Affinity| a.task == b.task && close(a.seen, b.seen);
     compare("AFFINITIES", &model.affinities, &kernel.affinities, same_client, &mut found);
+    compare("WAITING", &model.waiting, &kernel.waiting, |a, b| close(*a, *b), &mut found);
     compare("ROUND_ROBIN", &model.round_robin, &kernel.round_robin, PartialEq::eq, &mut found);
     compare(
         "EXPECTED_REPLY",

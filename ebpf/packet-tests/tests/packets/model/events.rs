@@ -244,14 +244,15 @@ fn options() -> impl Strategy<Value = Options> {
     let policy = (subsequence(vec![0, 1, 2], 0..=3), any::<bool>());
     let (rarely, policy) =
         (|| proptest::bool::weighted(0.2), proptest::option::weighted(0.15, policy));
-    (algorithm, rarely(), rarely(), policy, any::<[bool; 2]>()).prop_map(
-        |(algorithm, affinity, prefer_local, policy, [has_destinations, watches])| Options {
+    (algorithm, rarely(), rarely(), policy, any::<[bool; 3]>()).prop_map(
+        |(algorithm, affinity, prefer_local, policy, [has_destinations, watches, waits])| Options {
             algorithm,
             affinity,
             prefer_local,
             policy,
             has_destinations,
             watches,
+            waits,
         },
     )
 }

@@ -71,7 +71,7 @@ impl Kernel {
                 })*
             };
         }
-        clear!(flows half_open fragments udp_forward udp_reverse affinities round_robin expected_replies);
+        clear!(flows half_open fragments udp_forward udp_reverse affinities round_robin expected_replies waiting);
         program_maps.ejected_until.set(0, 0, 0).expect("written");
         for key in self.maps.ejected.keys().collect::<Vec<_>>().into_iter().flatten() {
             let _ = self.maps.ejected.remove(&key);

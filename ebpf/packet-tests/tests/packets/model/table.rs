@@ -53,7 +53,11 @@ pub(crate) struct Options {
     pub(crate) has_destinations: bool,
     /// Whether it is watched, as far as it has a policy or such a list.
     pub(crate) watches: bool,
+    /// Whether its connections wait for [`WAIT_SECONDS`].
+    pub(crate) waits: bool,
 }
+
+pub(crate) const WAIT_SECONDS: u8 = 120;
 
 /// Task `n` belongs to the service at `n % 3`.
 pub(crate) const SERVICES: [&str; 3] = ["web", "api", "dns"];
@@ -134,12 +138,15 @@ impl RandomTable {
                 algorithm: options.algorithm,
                 affinity: if options.affinity { 60 } else { 0 },
                 prefer_local: options.prefer_local,
+                wait_seconds: if options.waits { WAIT_SECONDS } else { 0 },
                 preferred: Default::default(),
                 policy,
                 ..ServiceEntry::plain(SERVICES[index])
             }
         });
-        entries.filter(|entry| has_policy || entry.has_options()).collect()
+        entries
+            .filter(|entry| has_policy || entry.has_options() || entry.wait_seconds != 0)
+            .collect()
     }
 
     fn masquerade(uplink: u32) -> MasqueradeSettings {

@@ -9,7 +9,7 @@ const TONES = ['bad', 'warning', 'good', 'idle'];
 const SOME_FAIL = 0.01;
 const MOST_FAIL = 0.5;
 // Callers that are turned away on purpose say nothing about the service.
-export const ON_PURPOSE = ['denied', 'banned', 'client_refused', 'other_network', 'not_allowed'];
+export const ON_PURPOSE = ['denied', 'banned', 'client_refused', 'other_network', 'not_allowed', 'waiting'];
 
 export const pairKey = (from, to) => JSON.stringify([from, to]);
 export const hostname = (node) => node.Description?.Hostname ?? node.ID;

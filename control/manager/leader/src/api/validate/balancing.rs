@@ -2,10 +2,10 @@
 use super::{Verdict, check};
 use crate::error::invalid;
 use shoal_decisions::network_of;
-use shoal_labels::{CHECK, SECOND_NAME};
+use shoal_labels::{CHECK, SECOND_NAME, TRANSPORT, WAIT};
 use shoal_model::{
-    NodeDescription, NodeNetwork, ServiceOptions, State, attachments, docker, option_labels,
-    some_of, uses_routing_mesh, uses_vip,
+    NodeNetwork, ServiceOptions, State, Transport, attachments, docker, option_labels, some_of,
+    uses_routing_mesh, uses_vip,
 };
 
 /// `id` is the service's, if it exists.
@@ -14,7 +14,17 @@ pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceS
         ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()));
     if options.is_checked {
         needs_balancer(state, spec, CHECK)?;
-        needs_version(state, id, CHECK, |node| node.knows_checks)?;
+        needs_version(state, id, CHECK)?;
+    }
+    if options.wait_seconds.is_some() {
+        needs_balancer(state, spec, WAIT)?;
+        needs_version(state, id, WAIT)?;
+        check(
+            options.transport != Transport::Direct,
+            format_args!(
+                "label {WAIT}: with {TRANSPORT}=direct, a task's refusal bypasses the load balancer"
+            ),
+        )?;
     }
     options.second_name().map_or(Ok(()), |name| second_name(state, spec, name))
 }
@@ -37,18 +47,13 @@ fn needs_balancer(state: &State, spec: &docker::ServiceSpec, label: &str) -> Ver
 }
 
 /// A service that has the label already can still be changed.
-fn needs_version(
-    state: &State,
-    id: Option<&str>,
-    label: &str,
-    knows: fn(&NodeDescription) -> bool,
-) -> Verdict {
+fn needs_version(state: &State, id: Option<&str>, label: &str) -> Verdict {
     let present = id.and_then(|id| state.services.get(id)?.spec.labels.as_ref());
     if present.is_some_and(|labels| labels.contains_key(label)) {
         return Ok(());
     }
     let nodes = state.nodes.values().filter_map(|node| node.description.as_ref());
-    match some_of(nodes.filter(|node| !knows(node)).map(|node| &node.hostname)) {
+    match some_of(nodes.filter(|node| !node.knows_checks).map(|node| &node.hostname)) {
         None => Ok(()),
         Some(nodes) => Err(invalid(format!(
             "label {label}: node {nodes} has an earlier version, which would ignore it: upgrade \
@@ -103,6 +108,7 @@ mod tests {
         store.propose(vec![Change::Put(Object::Node(Box::new(node)))]).await.unwrap();
         let refusal = |labels| store.read(|state| refusal(state, &labels, "app", "vip"));
         assert!(refusal(json!({CHECK: "tcp:1"})).contains("earlier version"));
+        assert!(refusal(json!({WAIT: "9s"})).contains("earlier version"));
         assert_eq!(refusal(json!({})), "");
     }
 }
