@@ -4,7 +4,7 @@
 use crate::busybox;
 use anyhow::{Context as _, bail};
 use shoal_images::testimage::busybox_archive;
-use std::net::IpAddr;
+use std::{net::IpAddr, path::Path};
 
 /// The image's name. Without arguments the container serves [`Page`]s on port 80. Other commands
 /// can use its busybox.
@@ -24,6 +24,17 @@ pub fn web_image() -> anyhow::Result<Vec<u8>> {
     let files: [(&str, &[u8], u32); 1] = [("www/cgi-bin/index.cgi", PAGE.as_bytes(), 0o755)];
     busybox_archive(busybox()?, WEB_IMAGE, &["/bin/sh", "-c", COMMAND], &files)
         .context("cannot create the test image")
+}
+
+/// The directories that a container of [`WEB_IMAGE`] mounts to run this machine's programs.
+pub fn program_directories() -> impl Iterator<Item = &'static str> {
+    ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists())
+}
+
+/// The flags that mount [`program_directories`].
+pub fn program_mounts() -> String {
+    let mount = |path| format!("--mount=type=bind,src={path},dst={path},ro ");
+    program_directories().map(mount).collect()
 }
 
 /// The response of the web image.

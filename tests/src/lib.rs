@@ -54,7 +54,7 @@ pub use firewall::Firewalls;
 pub use guardian::Guardian;
 pub use host::{Host, in_network_of};
 pub use http::{Response, Site, api as engine_api, get as http_get};
-pub use image::{Page, WEB_IMAGE, web_image};
+pub use image::{Page, WEB_IMAGE, program_directories, program_mounts, web_image};
 pub use inbox::Inbox;
 pub use load::{Load, Requests};
 pub use node::Node;

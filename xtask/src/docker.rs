@@ -121,6 +121,29 @@ pub(crate) fn postgres() -> Option<PathBuf> {
     provided.is_ok().then_some(directory)
 }
 
+/// The directory with Debian's Patroni and etcd unpacked in it. Their packages would start servers.
+pub(crate) fn patroni() -> Option<PathBuf> {
+    let directory = workspace::root().join("target/patroni");
+    let provide = || {
+        let mut modules = dependencies("patroni")?;
+        // Patroni needs the client of only one store, and apt lists the last alternative.
+        modules.retain(|name| name.starts_with("python3-") && name != "python3-pysyncobj");
+        modules.push("python3-etcd".to_owned());
+        let modules = modules.into_iter().map(|name| Package::new(name, "for Patroni"));
+        packages::install(&Vec::from_iter(modules))?;
+        if !directory.join("usr/bin/etcd").is_file() {
+            println!(
+                "Unpacking Debian's Patroni and etcd under target/, for a test: not installed."
+            );
+            packages::unpack("patroni", &directory)?;
+            packages::unpack("etcd-server", &directory)?;
+        }
+        anyhow::Ok(())
+    };
+    provide().inspect_err(|error| eprintln!("Patroni is not available: {error:#}")).ok()?;
+    Some(directory)
+}
+
 /// Traefik, which a test puts in front of a service: the program in `PATH`, else conda-forge's, as
 /// Debian has no package of it.
 pub(crate) fn traefik() -> Option<PathBuf> {
