@@ -42,6 +42,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         workload::float(&world)?;
         workload::add_new_labels(&world)?;
         workload::fetch(&world)?;
+        workload::follow_primary(&world)?;
         crate::ledger::deploy(&world)?;
         // So even a short run has both kinds of paths.
         actions::trust::set(&world, actions::trust::MOST_NODES)?;

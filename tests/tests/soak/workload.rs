@@ -29,6 +29,7 @@ pub(crate) struct Wanted {
     pub(crate) has_address: bool,
     pub(crate) has_fetcher: bool,
     pub(crate) has_metrics: bool,
+    pub(crate) has_primary: bool,
     /// The rows of the database on a bind mount, once it is deployed.
     pub(crate) ledger_rows: Option<u32>,
 }
@@ -44,6 +45,7 @@ impl Wanted {
             has_address: false,
             has_fetcher: false,
             has_metrics: false,
+            has_primary: false,
             ledger_rows: None,
         }
     }
@@ -54,6 +56,7 @@ impl Wanted {
             [("db", 1), ("shop_web", self.replicas), ("shop_vault", 2), ("shop_caller", NODES)];
         let all = all.into_iter().chain(self.has_extra.then_some(("extra_app", 2)));
         let all = all.chain(self.has_fetcher.then_some(("fetcher", NODES)));
+        let all = all.chain(self.has_primary.then_some(("primary", 2)));
         let all = all.chain(self.ledger_rows.map(|_| ("ledger_db", 1)));
         all.map(|(service, count)| (service.to_owned(), count)).collect()
     }
@@ -138,6 +141,22 @@ pub(crate) fn fetch(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Adds a service with a readiness check and waiting connections, once all nodes have this version.
+/// No caller may reach its replica, and a round settles only when all nodes know its primary.
+pub(crate) fn follow_primary(world: &World) -> anyhow::Result<()> {
+    let create = format!(
+        "service create -d --no-resolve-image --name primary --replicas 2 --restart-delay 1s \
+         --network shop_default --env SLOT={{{{.Task.Slot}}}} --label shoal.lb.wait=10s \
+         --label shoal.lb.check=http:80/primary --label shoal.lb.check.single=true \
+         --update-failure-action continue --update-monitor 1s \
+         --mount type=bind,src={},dst=/soak,readonly {WEB_IMAGE} sh /soak/primary.sh",
+        fs::canonicalize("soak")?.display(),
+    );
+    world.unless(&create, || Ok(world.get("/services/primary").is_ok()))?;
+    world.wanted.lock().has_primary = true;
+    Ok(fs::write(world.file("reports/has-primary"), "")?)
+}
+
 pub(crate) fn remove_stack(world: &World, stack: &str) -> anyhow::Result<()> {
     let is_gone = || -> anyhow::Result<bool> {
         let networks = world.get("/networks")?;
@@ -154,7 +173,7 @@ pub(crate) fn remove_stack(world: &World, stack: &str) -> anyhow::Result<()> {
 pub(crate) fn remove(world: &World) -> anyhow::Result<()> {
     crate::actions::trust::set(world, "")?;
     world.command(&format!("address rm {FLOATING}"))?;
-    world.command("service rm db fetcher")?;
+    world.command("service rm db fetcher primary")?;
     world.command("config rm register")?;
     crate::ledger::remove(world)?;
     remove_stack(world, "extra")?;

@@ -1,0 +1,11 @@
+# Only the first slot passes the readiness check. The other answers like a closed service.
+set -e
+mkdir -p /site
+if [ "$SLOT" = 1 ]; then
+    echo primary | tee /site/primary >/site/index.html
+else
+    echo vault >/site/index.html
+fi
+trap 'exit 0' TERM
+httpd -f -p 80 -h /site &
+wait $!
