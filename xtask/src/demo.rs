@@ -30,10 +30,15 @@ pub(crate) fn bench(
     let runs_kernel =
         |wanted: &str| name == "kernel" && part.as_deref().is_none_or(|part| part == wanted);
     ensure!(
-        earlier.is_none() || runs_kernel("nodes") || ["scale", "change"].contains(&name),
-        "only `kernel nodes`, `scale` and `change` take --earlier"
+        earlier.is_none()
+            || runs_kernel("nodes")
+            || ["scale", "change", "databases"].contains(&name),
+        "only `kernel nodes`, `scale`, `change` and `databases` take --earlier"
     );
-    ensure!(prebuilt.is_none() || name == "footprint", "only `footprint` takes --program");
+    ensure!(
+        prebuilt.is_none() || ["footprint", "databases"].contains(&name),
+        "only `footprint` and `databases` take --program"
+    );
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.
     let alone = name == "placement";
@@ -48,14 +53,14 @@ pub(crate) fn bench(
             setup::other_wireguards()?;
             setup::build_program("shoal-tests", "shoal-bench")?;
         }
-        // With a prebuilt program nothing needs optimising, because `footprint` only reads counters.
+        // With a prebuilt program nothing needs optimising, because these drivers do little work.
         _ => setup::build(setup::Purpose::Bench, prebuilt.is_none())?,
     }
+    environment.extend(prebuilt.map(|file| ("SHOAL_PROGRAM", file.display().to_string())));
     if name == "footprint" {
         packages::install(&[packages::Package::new("bpftool", "lists eBPF maps and programs")])?;
         let dockerd = docker::newest_daemon().context("there is no Docker to compare with")?;
         environment.push(("SHOAL_DOCKERD", dockerd.display().to_string()));
-        environment.extend(prebuilt.map(|file| ("SHOAL_PROGRAM", file.display().to_string())));
         // Writes count only on a disk, and /tmp is often in memory.
         environment.push(("TMPDIR", env::var("TMPDIR").unwrap_or_else(|_| "/var/tmp".to_owned())));
     }
@@ -66,7 +71,7 @@ pub(crate) fn bench(
     if ["control", "dns", "runtime"].contains(&name) {
         docker::peers()?;
     }
-    if ["http", "mesh"].contains(&name) {
+    if ["http", "mesh", "databases"].contains(&name) {
         docker::http_peers()?;
     }
     if name == "http" {
@@ -85,7 +90,7 @@ pub(crate) fn bench(
     if name == "failover" {
         packages::install(&[packages::Package::new("xfsprogs", "makes a disk with reflinks")])?;
     }
-    if runs_kernel("apps") || name == "failover" {
+    if runs_kernel("apps") || ["failover", "databases"].contains(&name) {
         let postgres = docker::postgres().context("there is no PostgreSQL to measure")?;
         environment.push(("SHOAL_POSTGRES", postgres.display().to_string()));
     }

@@ -165,13 +165,14 @@ enum Task {
         /// requests between services, `kernel` compares every path with the kernel's own, `change`
         /// measures what one more task costs a node, `failover` standby copies and floating addresses,
         /// `tokens` a list with a token, `footprint` what an idle node costs,
+        /// `databases` readiness checks and waiting connections,
         /// `egress` traffic to the outside with a list of allowed names
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency`, `peers` or `nat`, of `runtime` `pull`, `spread`, `start`,
         /// `bundle`, `run`, `memory`, `move`, `build`, `project` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
-        /// `apps`, `nodes`, `rates` or `syns`
+        /// `apps`, `nodes`, `rates` or `syns`, of `databases` `queries`, `switchover`, `wake` or `connect`
         part: Option<String>,
         /// Also write the results to this file
         #[arg(long, value_name = "FILE")]
@@ -191,11 +192,11 @@ enum Task {
         /// Of the same: only some of `vxlan`, `engine`, `default`, `trusted` and `earlier`
         #[arg(long, value_name = "SIDE,…")]
         sides: Option<String>,
-        /// Of `kernel nodes`, `scale` or `change`: compare with the last release, or with this commit
+        /// Of `kernel nodes`, `scale`, `change` or `databases`: compare with the last release, or with this commit
         /// or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
-        /// Of `footprint`: measure this program instead of building one
+        /// Of `footprint` or `databases`: measure this program instead of building one
         #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,
     },

@@ -3,7 +3,7 @@
 
 mod apps;
 mod comparison;
-mod counters;
+pub(crate) mod counters;
 mod nodes;
 mod sides;
 

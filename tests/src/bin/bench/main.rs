@@ -3,6 +3,7 @@
 
 mod congestion;
 mod control;
+mod databases;
 mod dns;
 mod egress;
 mod failover;
@@ -58,6 +59,12 @@ enum Bench {
     Control {
         /// Run only this part
         part: Option<control::Part>,
+    },
+    /// Readiness checks and waiting connections, compared with HAProxy (directories: SHOAL_PEERS,
+    /// SHOAL_POSTGRES)
+    Databases {
+        /// Run only this part
+        part: Option<databases::Part>,
     },
     /// The name server of a container, compared with Docker's and with unbound (directory:
     /// SHOAL_PEERS)
@@ -198,6 +205,7 @@ fn run(options: Options) -> anyhow::Result<()> {
     let rows = match options.bench {
         Bench::Vip => vip::run(options.quick)?,
         Bench::Control { part } => control::run(part, options.quick)?,
+        Bench::Databases { part } => databases::run(part, options.quick)?,
         Bench::Dns => dns::run(options.quick)?,
         Bench::Egress => egress::run(options.quick)?,
         Bench::Failover { part } => failover::run(part, options.quick)?,

@@ -2,7 +2,7 @@
 
 mod releases;
 mod requests;
-mod wake;
+pub(crate) mod wake;
 
 use crate::report::Row;
 pub(crate) use requests::{call, serve};

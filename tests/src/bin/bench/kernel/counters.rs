@@ -8,7 +8,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Also returns the seconds for which the machine's CPUs were not idle meanwhile. That includes soft
 /// interrupts, which belong to no process. The kernel measures idle time, and only samples the rest.
-pub(super) fn with_cpu_seconds<T>(
+pub(crate) fn with_cpu_seconds<T>(
     act: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, f64)> {
     let ((before, cpus), began) = (idle_seconds()?, Instant::now());

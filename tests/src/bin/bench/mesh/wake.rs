@@ -16,11 +16,16 @@ const POLL: Duration = Duration::from_millis(4);
 const REST: Duration = Duration::from_millis(700);
 
 pub(super) fn rows(quick: bool) -> anyhow::Result<Vec<Row>> {
+    let sleeps =
+        json!({"shoal.http.ports": "80", "shoal.scale.min": "0", "shoal.scale.down-after": "1s"});
+    measure(sleeps, AIM_MS, quick)
+}
+
+/// `sleeps` are the labels of the service that is woken.
+pub(crate) fn measure(sleeps: Value, aim_ms: f64, quick: bool) -> anyhow::Result<Vec<Row>> {
     let cluster = Cluster::builder().nodes(3).swarm().start()?;
     cluster.load_image(&web_image()?)?;
     cluster.node(0).docker(&["network", "create", "-d", "overlay", "bench"])?.ok()?;
-    let sleeps =
-        json!({"shoal.http.ports": "80", "shoal.scale.min": "0", "shoal.scale.down-after": "1s"});
     for (name, replicas, labels) in
         [("caller", 1, json!({})), ("plain", 0, json!({})), ("woken", 0, sleeps)]
     {
@@ -48,7 +53,7 @@ pub(super) fn rows(quick: bool) -> anyhow::Result<Vec<Row>> {
             median(answers)?,
             Aim::Shown { peer },
         ),
-        row("first answer of a service at 0, more than a task's start", more, Aim::AtMost(AIM_MS)),
+        row("first answer of a service at 0, more than a task's start", more, Aim::AtMost(aim_ms)),
     ])
 }
 
