@@ -96,13 +96,17 @@ impl CallTrial {
             streak.last_failure = now;
         }
         let old = Usage::of(self.old.values(), target, now);
-        if streak.counts.failure_share() <= FACTOR * old.worst_share + tolerance.max(MARGIN) {
+        let share = streak.counts.failure_share();
+        let is_explained_by = |old_share: f64| share <= FACTOR * old_share + tolerance.max(MARGIN);
+        if is_explained_by(old.counts.failure_share()) {
             return;
         }
         // Old tasks with idle connections do not notice that their server is down.
         let may_be_outage = streak.is_about_reachability(target)
             && old.last_success.is_some_and(|success| success <= streak.first_failure);
-        if !may_be_outage {
+        if may_be_outage || is_explained_by(old.worst_share) {
+            streak.unexplained_since = None;
+        } else {
             streak.unexplained_since.get_or_insert(now);
         }
         tracing::debug!(task = task.id, ?target, ?streak, "a new task's calls fail");
@@ -126,7 +130,7 @@ impl CallTrial {
         for (task, streaks) in &self.streaks {
             let own = state.tasks.get(task).and_then(|task| log.of(task));
             for (target, streak) in streaks {
-                let is_current = streak.is_failing && now.since(streak.last_failure) < DOUBT;
+                let is_current = now.since(streak.last_failure) < DOUBT;
                 if !is_current || own.is_some_and(|own| own.found_by_search(target)) {
                     continue;
                 }
@@ -171,7 +175,9 @@ impl Streak {
 
     fn persists(&self) -> bool {
         let lasted = self.unexplained_since.map(|since| self.last_failure.since(since));
-        self.strikes >= STRIKES && lasted.is_some_and(|lasted| lasted >= PERSISTENCE)
+        self.is_failing
+            && self.strikes >= STRIKES
+            && lasted.is_some_and(|lasted| lasted >= PERSISTENCE)
     }
 
     /// Unknown names and policies do not depend on whether a server is up.
