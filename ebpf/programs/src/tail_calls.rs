@@ -62,8 +62,7 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     packet.read_untagged()?;
     // A container or process of this node has connected to the node itself.
     let itself = packet.source == packet.destination;
-    let lacks_backend = kind == RESET && number == DropReason::NoBackend as u32;
-    if lacks_backend {
+    if kind == RESET && number == DropReason::NoBackend as u32 {
         waiting::hold_syn(&packet)?;
     }
     match kind {
@@ -75,10 +74,6 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
         // SAFETY: as above.
         let ifindex = unsafe { (*packet.skb()).ifindex };
         return deliver::receive_on(&mut packet, ifindex);
-    }
-    // A SYN loses its Ethernet addresses on the way through the host's firewall.
-    if lacks_backend && matches!(packet.load::<[u32; 3]>(0)?, [0, 0, 0]) {
-        return deliver::to_neighbour(&packet, packet.ifindex());
     }
     deliver::return_to_sender(&packet)
 }
