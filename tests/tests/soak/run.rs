@@ -42,8 +42,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         workload::float(&world)?;
         workload::add_new_labels(&world)?;
         workload::fetch(&world)?;
-        workload::follow_primary(&world)?;
         crate::ledger::deploy(&world)?;
+        workload::follow_primary(&world)?;
         // So even a short run has both kinds of paths.
         actions::trust::set(&world, actions::trust::MOST_NODES)?;
         let start = Instant::now();
