@@ -1,23 +1,23 @@
 //! Traffic on the wire, recorded by tcpdump on all links of a namespace.
 
-use crate::{Outcome, wait_for};
+use crate::{Outcome, in_network_of, wait_for};
 use anyhow::{Context as _, bail};
 use std::{
     fs,
     io::{BufRead as _, BufReader, Read as _},
+    net::UdpSocket,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::{Duration, UNIX_EPOCH},
 };
 
-/// If the file's size stays the same for this many polls, tcpdump has written everything.
-const QUIET_POLLS: u32 = 5;
-/// On a busy wire a recording goes on for this time, so that it has the packets that were under way.
-const SETTLING: Duration = Duration::from_millis(500);
+/// Sent on the loopback device at the end. A file that contains it has all earlier packets.
+const END_MARKER: &[u8] = b"the end of this capture";
 
 /// A recording that runs until it is [finished](Capture::finish).
 #[derive(Debug)]
 pub struct Capture {
+    /// A process in the recorded namespace.
+    pid: u32,
     tcpdump: Child,
     stderr: BufReader<std::process::ChildStderr>,
     file: PathBuf,
@@ -35,20 +35,9 @@ impl Capture {
     pub(crate) fn start(pid: u32, file: &Path) -> anyhow::Result<Self> {
         let mut tcpdump = Command::new("nsenter")
             .args(["--target", &pid.to_string(), "--net", "--", "tcpdump"])
-            // Whole packets, a buffer of 64 MiB against losses, each packet written immediately.
-            .args([
-                "-i",
-                "any",
-                "-n",
-                "-s",
-                "0",
-                "-B",
-                "65536",
-                "-U",
-                "--immediate-mode",
-                "-Z",
-                "root",
-            ])
+            // Whole packets, and a buffer of 64 MiB against losses. With `--immediate-mode`, each
+            // packet would take the room of the largest one, and only 256 would fit.
+            .args(["-i", "any", "-n", "-s", "0", "-B", "65536", "-U", "-Z", "root"])
             .arg("-w")
             .arg(file)
             .stderr(Stdio::piped())
@@ -62,23 +51,20 @@ impl Capture {
                 bail!("tcpdump ended before it listened: {:?}", tcpdump.wait()?);
             }
         }
-        Ok(Self { tcpdump, stderr, file: file.to_owned() })
+        Ok(Self { pid, tcpdump, stderr, file: file.to_owned() })
     }
 
     /// Ends the recording. Returns an error if packets were lost, as such a recording proves
     /// nothing.
     pub fn finish(mut self) -> anyhow::Result<Recording> {
-        // The file has all packets queued in the kernel once it stops growing, or has a later one.
-        // The wire is never quiet while a lane is open.
-        let (mut size, mut same, end) = (0, 0, UNIX_EPOCH.elapsed()?);
-        wait_for("the capture to be written", crate::patiently(), || {
-            let now = fs::metadata(&self.file)?.len();
-            same = if now == size { same + 1 } else { 0 };
-            size = now;
-            if same > QUIET_POLLS || last_packet(&fs::read(&self.file)?) > Some(end + SETTLING) {
-                return Ok(());
-            }
-            bail!("the file is still growing")
+        let send_marker = || {
+            let socket = UdpSocket::bind("127.0.0.1:0")?;
+            socket.send_to(END_MARKER, socket.local_addr()?)
+        };
+        in_network_of(self.pid, send_marker)?.context("cannot mark the end of the capture")?;
+        let bytes = wait_for("the capture to be written", crate::patiently(), || {
+            let file = fs::read(&self.file)?;
+            Ok(before_marker(&file).context("its last packet is missing")?.to_vec())
         })?;
         let pid = rustix::process::Pid::from_child(&self.tcpdump);
         rustix::process::kill_process(pid, rustix::process::Signal::INT)?;
@@ -90,21 +76,25 @@ impl Capture {
         {
             bail!("the capture is not complete: {summary}");
         }
-        let bytes = fs::read(&self.file)?;
+        fs::write(&self.file, &bytes)?;
         Ok(Recording { file: self.file.clone(), bytes })
     }
 }
 
-/// Returns the time of the last packet in a pcap file of this machine, since 1970.
-fn last_packet(file: &[u8]) -> Option<Duration> {
+/// The part of a pcap file of this machine that precedes the packet with [`END_MARKER`].
+fn before_marker(file: &[u8]) -> Option<&[u8]> {
     const FILE_HEADER: usize = 24;
-    let (mut rest, mut last) = (file.get(FILE_HEADER..)?, None);
-    while let Some((header, after)) = rest.split_first_chunk::<16>() {
-        let word = |at: usize| u32::from_ne_bytes([0, 1, 2, 3].map(|byte| header[at + byte]));
-        last = Some(Duration::from_secs(word(0).into()) + Duration::from_micros(word(4).into()));
-        rest = after.get(word(8) as usize..).unwrap_or_default();
+    const PACKET_HEADER: usize = 16;
+    const LENGTH_AT: usize = 8;
+    let mut start = FILE_HEADER;
+    loop {
+        let length = u32::from_ne_bytes(*file.get(start + LENGTH_AT..)?.first_chunk()?);
+        let end = start + PACKET_HEADER + length as usize;
+        if file.get(start..end)?.ends_with(END_MARKER) {
+            return Some(&file[..start]);
+        }
+        start = end;
     }
-    last
 }
 
 impl Drop for Capture {

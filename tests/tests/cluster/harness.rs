@@ -156,6 +156,19 @@ fn a_capture_holds_the_bytes_that_crossed_the_wire() {
     assert_eq!(recording.packets("udp port 51820").unwrap(), Vec::<String>::new());
 }
 
+#[test]
+fn a_capture_holds_a_whole_burst_and_nothing_of_its_own() {
+    const BURST: usize = 20_000;
+    let cluster = Cluster::builder().nodes(1).without_daemons().start().unwrap();
+    let node = cluster.node(0);
+    let socket = node.in_network(|| std::net::UdpSocket::bind("127.0.0.1:9")).unwrap().unwrap();
+    let capture = cluster.capture_of(node.holder()).unwrap();
+    for _ in 0..BURST {
+        socket.send_to(b"burst", "127.0.0.1:9").unwrap();
+    }
+    assert_eq!(capture.finish().unwrap().packets("udp").unwrap().len(), BURST);
+}
+
 /// Returns what is left on the machine of a cluster with this directory.
 fn remains(directory: &Path) -> Vec<PathBuf> {
     let name = &format!("{}-", directory.file_name().unwrap().display());
