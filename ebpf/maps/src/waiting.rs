@@ -15,6 +15,9 @@ pub const MAX_WOKEN: u32 = 4_096;
 pub const WAKES_BYTES: u32 = 1 << 16;
 /// Minimum time between two reports of one service, ns. A flood therefore delays no other service.
 pub const WAKE_INTERVAL: u64 = 500_000_000;
+/// How long an outside client waits at a published port without tasks, unless the service sets its
+/// own time limit. This bridges a node that is briefly considered down.
+pub const OUTSIDE_WAIT_SECONDS: u8 = 6;
 /// [`crate::Attempt::task`] after a withheld refusal. It excludes no backend from the next choice,
 /// because the task that has refused may listen by then.
 pub const NO_TASK_YET: u64 = u64::MAX;

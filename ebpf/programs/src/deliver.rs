@@ -64,6 +64,13 @@ pub(crate) fn out_of(packet: &mut Packet<'_>, ifindex: u32) -> Result<i32, Refus
     {
         return Ok(Route::current()?.redirect());
     }
+    to_neighbour(packet, ifindex)
+}
+
+/// Like [`out_of`], for a packet with an Ethernet header. It tries no other interface, and so needs
+/// less stack.
+#[inline(always)]
+pub(crate) fn to_neighbour(packet: &Packet<'_>, ifindex: u32) -> Result<i32, Refusal> {
     pull_ip_header(packet)?;
     // SAFETY: without parameters the helper looks up the route itself; the kernel checks the
     // interface.

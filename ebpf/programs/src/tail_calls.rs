@@ -1,9 +1,12 @@
 //! Tail calls to other programs. Rare or large code paths are separate programs, each with its own
 //! stack. The verifier checks each by itself. The called program parses the packet again.
 use aya_ebpf::programs::TcContext;
-use shoal_maps::{ANSWER, AnswerKind, DropReason};
+use shoal_maps::{ANSWER, AnswerKind, DropReason, waiting::OUTSIDE_WAIT_SECONDS};
 
 use crate::{Refusal, deliver, maps::PROGRAMS, packet::Packet, reset, too_big, waiting};
+
+/// Added to an [`AnswerKind`] if the packet has arrived at an uplink with Ethernet headers.
+const AT_ETHERNET_UPLINK: u32 = 1 << 8;
 
 /// Passes the packet to the program at an index of `PROGRAMS`. Returns only if there is no such
 /// program.
@@ -29,6 +32,18 @@ pub(crate) fn too_big(packet: &Packet<'_>, mtu: u32) -> Refusal {
 #[inline(always)]
 fn answer(packet: &Packet<'_>, kind: AnswerKind, number: u32) -> Refusal {
     with_arguments(packet, ANSWER, kind as u32, number)
+}
+
+/// As [`reset`] and [`too_big`], for a published port at an uplink with such a link header.
+#[inline(always)]
+pub(crate) fn answer_at_uplink(
+    packet: &Packet<'_>,
+    link_header: u32,
+    kind: AnswerKind,
+    number: u32,
+) -> Refusal {
+    let origin = if link_header == 0 { 0 } else { AT_ETHERNET_UPLINK };
+    with_arguments(packet, ANSWER, kind as u32 | origin, number)
 }
 
 /// As [`tail_call`], with two words that the program reads by [`arguments`].
@@ -57,13 +72,18 @@ pub(crate) fn arguments(ctx: &TcContext) -> (u32, u32) {
 pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     const RESET: u32 = AnswerKind::Reset as u32;
     const TOO_BIG: u32 = AnswerKind::TooBig as u32;
-    let (kind, number) = arguments(ctx);
+    let (request, number) = arguments(ctx);
+    let kind = request & !AT_ETHERNET_UPLINK;
     let mut packet = Packet::unread(ctx);
     packet.read_untagged()?;
     // A container or process of this node has connected to the node itself.
     let itself = packet.source == packet.destination;
+    // A connection's first packet loses its Ethernet addresses on the way through the firewall.
+    let is_from_firewall = !itself
+        && request & AT_ETHERNET_UPLINK != 0
+        && matches!(packet.load::<[u32; 3]>(0)?, [0, 0, 0]);
     if kind == RESET && number == DropReason::NoBackend as u32 {
-        waiting::hold_syn(&packet)?;
+        waiting::hold_syn(&packet, if is_from_firewall { OUTSIDE_WAIT_SECONDS } else { 0 })?;
     }
     match kind {
         RESET => reset::answer(&mut packet, number)?,
@@ -74,6 +94,9 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
         // SAFETY: as above.
         let ifindex = unsafe { (*packet.skb()).ifindex };
         return deliver::receive_on(&mut packet, ifindex);
+    }
+    if is_from_firewall {
+        return deliver::to_neighbour(&packet, packet.ifindex());
     }
     deliver::return_to_sender(&packet)
 }

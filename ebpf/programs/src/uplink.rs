@@ -3,8 +3,8 @@
 //! stack.
 use aya_ebpf::programs::TcContext;
 use shoal_maps::{
-    ASK_FIREWALL, Address, DropReason, EventHook, EventVerdict, Flow, FlowAction, HOST_TASK,
-    ICMP_UPLINK, IngressTask, PortKey, PublishedPort, port_address, state_flags,
+    ASK_FIREWALL, Address, AnswerKind, DropReason, EventHook, EventVerdict, Flow, FlowAction,
+    HOST_TASK, ICMP_UPLINK, IngressTask, PortKey, PublishedPort, port_address, state_flags,
 };
 
 use crate::{
@@ -69,7 +69,8 @@ pub(crate) fn handle(ctx: &TcContext, link_header: u32) -> Result<i32, Refusal> 
     let address = |task: &IngressTask| if packet.v6 { task.v6 } else { task.v4 };
     let Some((vni, task)) = assigned.filter(|(_, task)| address(task) != Address::NONE) else {
         // The reset is also what a host sends for a port without a listener.
-        return Err(tail_calls::reset(&packet, DropReason::NoBackend));
+        let reason = DropReason::NoBackend as u32;
+        return Err(tail_calls::answer_at_uplink(&packet, link_header, AnswerKind::Reset, reason));
     };
     let address = address(task);
     if task.node == Address::NONE {
@@ -78,7 +79,7 @@ pub(crate) fn handle(ctx: &TcContext, link_header: u32) -> Result<i32, Refusal> 
         overlay::translate_to_task(&mut packet, &Address::NONE, of, &address, task.target(port))?;
         return deliver::into_container(&mut packet, receiver);
     }
-    to_node(&mut packet, task, vni)
+    to_node(&mut packet, link_header, task, vni)
 }
 
 /// The [`port_address`] of the address that the client called. If the client is a process of this
@@ -217,12 +218,17 @@ fn is_datagram_of_host(packet: &Packet<'_>) -> Result<bool, Refusal> {
 
 /// Sends the packet to the task's node, with the client's addresses inside.
 #[inline(always)]
-fn to_node(packet: &mut Packet<'_>, task: &IngressTask, vni: u32) -> Result<i32, Refusal> {
+fn to_node(
+    packet: &mut Packet<'_>,
+    link_header: u32,
+    task: &IngressTask,
+    vni: u32,
+) -> Result<i32, Refusal> {
     let config = deliver::config()?;
     if let Some(mtu) = too_big::exceeds(packet, geneve::inner_mtu(config))?
         && !is_datagram_of_host(packet)?
     {
-        return Err(tail_calls::too_big(packet, mtu));
+        return Err(tail_calls::answer_at_uplink(packet, link_header, AnswerKind::TooBig, mtu));
     }
     // The flow of the answer to a container that connects to its own node exists already, see
     // `egress`.

@@ -40,14 +40,15 @@ struct Called {
     wait_seconds: u8,
 }
 
-/// Drops a SYN that has no backend, if its connection may wait.
+/// Drops a SYN that has no backend, if its connection may wait. `default_seconds` applies to a
+/// service without a time limit of its own.
 #[inline(always)]
-pub(crate) fn hold_syn(packet: &Packet<'_>) -> Result<(), Refusal> {
+pub(crate) fn hold_syn(packet: &Packet<'_>, default_seconds: u8) -> Result<(), Refusal> {
     if !packet.opens() {
         return Ok(());
     }
     Entry::of(packet)?;
-    if shoal_holds_syn(retry::sequence(packet)?) == 0 {
+    if shoal_holds_syn(retry::sequence(packet)?, default_seconds.into()) == 0 {
         Ok(())
     } else {
         Err(DropReason::Waiting.into())
@@ -65,7 +66,7 @@ pub(crate) fn hold_refusal(packet: &Packet<'_>) -> Result<(), Refusal> {
 /// is the key of the scratch entry.
 #[unsafe(no_mangle)]
 #[inline(never)]
-extern "C" fn shoal_holds_syn(sequence: u32) -> u64 {
+extern "C" fn shoal_holds_syn(sequence: u32, default_seconds: u32) -> u64 {
     let Some(Entry { key, .. }) = flows::scratch() else { return 0 };
     // A socket whose backend is gone still sends to that backend's address.
     // SAFETY: plain integers of an array's entry.
@@ -74,10 +75,14 @@ extern "C" fn shoal_holds_syn(sequence: u32) -> u64 {
         _ => &key.destination,
     };
     let Some(called) = called(vip, key) else { return 0 };
-    if called.lacks_family || !may_wait(key, sequence, called.wait_seconds) {
+    let has_own_limit = called.wait_seconds != 0;
+    let wait_seconds = if has_own_limit { called.wait_seconds } else { default_seconds as u8 };
+    if called.lacks_family || !may_wait(key, sequence, wait_seconds) {
         return 0;
     }
-    wake(called.service);
+    if has_own_limit {
+        wake(called.service);
+    }
     1
 }
 

@@ -87,8 +87,8 @@ fn every_path_follows_the_check_even_without_a_manager() {
     set_role(&tasks[1], "replica");
     answers(cluster, client, "http://db-read/", &tasks[1].id);
     answers(cluster, client, "http://db/", "refused");
-    let request = format!("timeout 3 wget -qO- http://{entrance}:8080/ || echo no page");
-    assert_eq!(cluster.exec(client, &request).unwrap().stdout.trim(), "no page");
+    let published = cluster.exec(client, &format!("wget -qO- http://{entrance}:8080/")).unwrap();
+    assert!(published.stderr.contains("refused"), "{published:?}");
     let members = cluster.exec(&tasks[2], "nslookup -type=a tasks.db.").unwrap().stdout;
     assert_eq!(nslookup(&members).len(), 3, "{members}");
     set_role(&tasks[0], "primary");

@@ -1,19 +1,22 @@
 //! TCP connections that wait for Debian's Redis, with the commands of the manual.
 
 use crate::fixture::{own_swarm, sh, sh_until};
+use rustix::io::Errno;
 use shoal_tests::{Cluster, Outcome, WEB_IMAGE, metric_sum, patiently, program_mounts};
 use std::{
-    io::{Read as _, Write as _},
-    net::TcpStream,
+    io::{ErrorKind, Read as _, Write as _},
+    net::{TcpStream, UdpSocket},
     process::{Command, Stdio},
     thread::sleep,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 const PAGE: &str = include_str!("../../../docs/network/waiting-connections.md");
 const CLIENT: &str = include_str!("../../clients/never_retry.py");
 /// Debian's server is a link to this tool. It listens late, as if it had data to load.
 const REDIS: &str = r#"sh -c 'ln -s /usr/bin/redis-check-rdb /$0; sleep 1; exec /$0 "$@"'"#;
+/// It fits the client's link, but not the tunnel.
+const FULL_DATAGRAM: usize = 1_472;
 const DOWN_AFTER: Duration = Duration::from_secs(5);
 
 /// The page's block of commands with these words.
@@ -93,6 +96,38 @@ fn a_connection_outlasts_the_address_of_a_task_that_has_refused_it() {
         sh(node, &format!("shoal kill {}", first.container));
         request.join().unwrap().unwrap();
     });
+}
+
+/// These answers are made from packets that the host's firewall has stripped of their addresses.
+#[test]
+fn an_outside_client_gets_the_answer_to_a_first_packet_that_no_task_takes() {
+    let cluster = own_swarm(2);
+    let entrance = cluster.node(0);
+    for flags in [
+        "plain --replicas 0 -p 81:80",
+        "patient --replicas 0 -p 82:80 -l shoal.lb.wait=2s",
+        "far --constraint node.hostname==node2 -p 83:80/udp",
+    ] {
+        sh(entrance, &format!("shoal service create -d --name {flags} {WEB_IMAGE}"));
+    }
+    sh_until(entrance, "shoal lb inspect far", "serving");
+
+    let time_until_refused = |port: u16| {
+        let start = Instant::now();
+        let connect = || TcpStream::connect_timeout(&(entrance.addr(), port).into(), patiently());
+        let error = cluster.client(0).in_network(connect).unwrap().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionRefused, "port {port}");
+        start.elapsed()
+    };
+    assert!(time_until_refused(81) > Duration::from_secs(5));
+    assert!(time_until_refused(82) > Duration::from_secs(1));
+
+    let socket = cluster.client(0).in_network(|| UdpSocket::bind("0.0.0.0:0")).unwrap().unwrap();
+    socket.connect((entrance.addr(), 83)).unwrap();
+    socket.set_read_timeout(Some(patiently())).unwrap();
+    socket.send(&[0; FULL_DATAGRAM]).unwrap();
+    let error = socket.recv(&mut [0]).unwrap_err();
+    assert_eq!(Errno::from_io_error(&error), Some(Errno::MSGSIZE));
 }
 
 #[test]

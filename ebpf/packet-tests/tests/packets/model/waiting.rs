@@ -15,7 +15,7 @@ use super::{
 const WAITING: Verdict = Verdict::Drop(DropReason::Waiting);
 const LIMIT: u64 = WAIT_SECONDS as u64 * 1_000_000_000;
 
-/// The connections of `web` wait, and those of `api` do not. Task 4 is in container B.
+/// Connections wait for `web`, but not for `api`. Task 4 is in container B.
 fn table(backends: &[u8]) -> RandomTable {
     let mut table = plain_table();
     table.attached = [vec![4], vec![2, 4], vec![]];
