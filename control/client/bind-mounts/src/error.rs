@@ -44,6 +44,11 @@ pub enum PlanError {
          separately"
     )]
     Mixed { path: String, volume: String },
+    #[error(
+        "cannot tell whether {path} is on {node}, which is down or does not respond. Deploy again \
+         when that node is ready"
+    )]
+    SilentManager { path: String, node: String },
     #[error("{path} is too long for the name of a volume. Use a named volume for it")]
     TooLong { path: String },
     #[error(

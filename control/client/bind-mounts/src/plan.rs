@@ -100,6 +100,7 @@ pub fn plan(stack: &Stack, survey: &Survey, project: &mut dyn Project) -> Result
             Storage::Volume(_) => planner.volume_mounts(bind)?,
             Storage::Sent(packed) => vec![planner.image_mount(bind, packed)],
         };
+        planner.warn_of_silent_nodes(bind);
         let target = bind.mount.target.clone().unwrap_or_default();
         planner.change(bind.service).mounts.insert(target, mounts);
     }
@@ -159,6 +160,18 @@ impl Planner<'_> {
         let target = bind.mount.target.as_deref().unwrap_or_default();
         let text = format!("{}: {source} at {target}: {text}", bind.service.name);
         self.plan.notes.push(Note { weight, text });
+    }
+
+    /// A node that has not responded may have the project, or data for this path.
+    fn warn_of_silent_nodes(&mut self, bind: &Bind<'_>) {
+        let Storage::Volume(root) = &bind.storage else { return };
+        let silent = self.facts.survey.silent_nodes();
+        if silent.is_empty() || self.facts.volume_roots.contains(root) {
+            return;
+        }
+        let nodes = self.facts.survey.hostnames(&silent);
+        let text = format!("{nodes} did not respond, so a copy of this path there is not used");
+        self.note(Weight::Warning, bind, &text);
     }
 
     /// Compose ignores placement constraints, so a file may have some that were never met.

@@ -251,6 +251,12 @@ impl<'a> Facts<'a> {
         if let Some(nearest) = above.max_by_key(|other| other.len()) {
             return Ok(nearest.clone());
         }
+        // The manager is the most likely node to have the project, and a volume is a lasting choice.
+        let manager = &self.survey.manager;
+        if self.project_node.is_none() && self.survey.silent_nodes().contains(manager) {
+            let node = self.survey.hostnames([manager]);
+            return Err(PlanError::SilentManager { path: self.stack.shown(root), node });
+        }
         if self.volume_name(root).len() > names::MAX_LENGTH {
             return Err(PlanError::TooLong { path: self.stack.shown(root) });
         }

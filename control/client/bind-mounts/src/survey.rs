@@ -51,6 +51,8 @@ pub struct NodeSurvey {
     pub is_available: bool,
     /// Whether its version is too old for project files.
     pub is_outdated: bool,
+    /// Whether it was asked about its paths, and has not responded.
+    pub is_silent: bool,
     /// The number of its tasks.
     pub tasks: usize,
     /// Lacks the paths for which it has not responded. Empty for a deployer's token.
@@ -114,6 +116,10 @@ impl Survey {
             .filter(|id| self.kind(id, path).is_some_and(&is_wanted))
             .cloned()
             .collect()
+    }
+
+    pub(crate) fn silent_nodes(&self) -> Nodes {
+        self.nodes.iter().filter(|(_, node)| node.is_silent).map(|(id, _)| id.clone()).collect()
     }
 
     pub(crate) fn holders(&self, path: &str) -> Nodes {

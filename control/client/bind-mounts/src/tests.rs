@@ -202,6 +202,21 @@ fn from_outside_a_path_and_its_parent_share_one_volume() {
 }
 
 #[test]
+fn a_path_does_not_become_a_volume_unnoticed_while_a_node_is_silent() {
+    let mut case = Case::outside();
+    case.service("db", &["./data:/d"]);
+    case.survey.nodes.get_mut(&id("n2")).unwrap().is_silent = true;
+    case.survey.manager = id("n1");
+    assert!(warns(&case.plan().unwrap(), "n2 did not respond"));
+
+    case.survey.manager = id("n2");
+    assert!(matches!(case.plan(), Err(PlanError::SilentManager { node, .. }) if node == "n2"));
+
+    case.claim("shop_project-path.data", "n3", "db");
+    assert!(!warns(&case.plan().unwrap(), "did not respond"));
+}
+
+#[test]
 fn a_volume_stays_in_use_when_a_parent_is_mounted_or_a_node_deploys() {
     for mut case in [Case::outside(), Case::on_n2()] {
         case.claim("shop_project-path.data.db", "n3", "db");

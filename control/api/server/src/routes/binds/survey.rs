@@ -73,12 +73,12 @@ async fn ask_nodes(
     let responses =
         nodes.iter().map(|node| cluster.post_at(node, REPORT, body.clone(), NODE_TIMEOUT));
     for (node, response) in nodes.iter().zip(join_all(responses).await) {
-        match (response, survey.nodes.get_mut(&NodeId(node.id.clone()))) {
-            (Ok(body), Some(found)) => {
-                found.paths = serde_json::from_slice(&body).unwrap_or_default()
-            }
-            (response, _) => {
-                tracing::debug!(node = node.hostname(), ?response, "no report on host paths")
+        let Some(found) = survey.nodes.get_mut(&NodeId(node.id.clone())) else { continue };
+        match response {
+            Ok(body) => found.paths = serde_json::from_slice(&body).unwrap_or_default(),
+            Err(error) => {
+                tracing::debug!(node = node.hostname(), ?error, "no report on host paths");
+                found.is_silent = true;
             }
         }
     }
@@ -123,6 +123,7 @@ fn of_state(state: &State, request: &SurveyRequest, scope: Option<&Scope<'_>>) -
             is_available: node.status.state == NodeState::Ready
                 && node.availability == Availability::Active,
             is_outdated: !knows_binds(node),
+            is_silent: false,
             tasks: state.tasks_of_node(&node.id).filter(|task| task.is_wanted()).count(),
             paths: BTreeMap::new(),
         };
