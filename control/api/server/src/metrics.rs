@@ -22,7 +22,7 @@ pub trait Metrics: Send + Sync + 'static {
     /// The node's own page, in the text format.
     async fn of_node(&self) -> String;
 
-    /// Streams the page of the task with this id. `headers` are those of Prometheus's request.
+    /// Streams the page of the task with this id. `headers` come from Prometheus's request.
     async fn of_task(&self, id: String, headers: HeaderMap) -> Result<Response, ControlError>;
 }
 

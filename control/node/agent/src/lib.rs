@@ -42,6 +42,7 @@ mod saved;
 mod scrapes;
 mod session;
 mod starts;
+mod task_socket;
 mod traffic;
 
 pub use agent::{Agent, AgentConfig, uplink};

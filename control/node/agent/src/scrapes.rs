@@ -40,7 +40,7 @@ impl Scraper {
         Scraper { context, assignments, history: Mutex::default() }
     }
 
-    /// Starts to read the page of the task with this id. `headers` are those of Prometheus's request.
+    /// Starts to read the page of the task with this id. `headers` come from Prometheus's request.
     ///
     /// # Errors
     /// If the task serves no page. An incomplete page ends its stream with an error.

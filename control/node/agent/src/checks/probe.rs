@@ -1,17 +1,15 @@
 //! Checks a task once. Dropping the future closes its socket or kills its processes.
 use super::CheckedTask;
+use crate::task_socket::{TaskSocket, listening_address};
 use anyhow::{Context as _, Result};
 use shoal_common::spawn_blocking;
 use shoal_containers::{ExecSpec, RuntimeError};
 use shoal_links::{NetNs, listeners};
 use shoal_model::checks::{CheckResult, Probe};
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    time::Duration,
-};
+use std::time::Duration;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, copy, sink},
-    net::{TcpSocket, TcpStream},
+    net::TcpStream,
     time::{sleep, timeout},
 };
 
@@ -51,12 +49,11 @@ impl CheckedTask<'_> {
     async fn connect(&self, port: u16) -> Result<TcpStream> {
         let netns = self.context.plane.netns_of(self.id()).context("the task has no network")?;
         let open = move || {
-            let address = listening_address(port);
-            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
-            (socket, address)
+            let address = listening_address(&listeners()?, port).context("nothing listens")?;
+            anyhow::Ok(TaskSocket::new(address)?)
         };
-        let (socket, address) = spawn_blocking(move || NetNs::open(&netns)?.run_in(open)).await??;
-        Ok(socket?.connect(SocketAddr::new(address, port)).await?)
+        let socket = spawn_blocking(move || NetNs::open(&netns)?.run_in(open)?).await??;
+        Ok(socket.connect().await?)
     }
 
     async fn execute(&self, words: &[String]) -> Result<CheckResult> {
@@ -78,16 +75,6 @@ impl CheckedTask<'_> {
             0 => CheckResult::Passed,
             code => CheckResult::Exit { code },
         })
-    }
-}
-
-/// The address at which this thread's namespace serves a port.
-fn listening_address(port: u16) -> IpAddr {
-    let all = listeners().unwrap_or_default();
-    match all.iter().find(|listener| listener.at.port() == port).map(|listener| listener.at.ip()) {
-        Some(address) if !address.is_unspecified() => address,
-        Some(IpAddr::V6(_)) => Ipv6Addr::LOCALHOST.into(),
-        _ => Ipv4Addr::LOCALHOST.into(),
     }
 }
 

@@ -1,14 +1,10 @@
 //! Connects to a task's port from inside its network namespace, so no network or policy is involved.
 use super::ScrapeError;
+use crate::task_socket::{TaskSocket, listening_address};
 use shoal_common::spawn_blocking;
 use shoal_links::{Listener, NetNs, listeners};
-use std::{
-    collections::BTreeSet,
-    fs, io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    path::PathBuf,
-};
-use tokio::net::{TcpSocket, TcpStream};
+use std::{collections::BTreeSet, fs, io, path::PathBuf};
+use tokio::net::TcpStream;
 
 /// File descriptors that are searched for a listener. One beyond them counts as another's.
 const MAX_DESCRIPTORS: usize = 100_000;
@@ -21,40 +17,24 @@ pub(super) struct Network {
     pub(super) owners: Option<Vec<i32>>,
 }
 
-/// A socket in the task's namespace that is not connected yet.
-struct Prepared {
-    socket: TcpSocket,
-    address: SocketAddr,
-}
-
 pub(super) async fn open(network: Network, port: u16) -> Result<TcpStream, ScrapeError> {
     let inside = spawn_blocking(move || {
         let namespace = NetNs::open(&network.namespace).ok()?;
         namespace.run_in(|| prepare(port, network.owners.as_deref())).ok()
     });
-    let Prepared { socket, address } =
-        inside.await.ok().flatten().ok_or(ScrapeError::Sockets)??;
-    socket.connect(address).await.map_err(failed)
+    let socket = inside.await.ok().flatten().ok_or(ScrapeError::Sockets)??;
+    socket.connect().await.map_err(failed)
 }
 
-fn prepare(port: u16, owners: Option<&[i32]>) -> Result<Prepared, ScrapeError> {
+fn prepare(port: u16, owners: Option<&[i32]>) -> Result<TaskSocket, ScrapeError> {
     let mut found = listeners().map_err(|_| ScrapeError::Sockets)?;
     found.retain(|listener| listener.at.port() == port);
     if owners.is_some_and(|pids| !hold_all(pids, &found)) {
         tracing::debug!(port, "not scraping a port that another process listens on");
         return Err(ScrapeError::NotListening(port));
     }
-    let listener = found.iter().find(|listener| crate::runner::is_of_container(listener));
-    let ip = match listener.ok_or(ScrapeError::NotListening(port))?.at.ip() {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
-        specific => specific,
-    };
-    let socket = if ip.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
-    let socket = socket.map_err(failed)?;
-    // With IP_FREEBIND a task can listen on another machine's address. Binding to that fails.
-    socket.bind(SocketAddr::new(ip, 0)).map_err(failed)?;
-    Ok(Prepared { socket, address: SocketAddr::new(ip, port) })
+    let address = listening_address(&found, port).ok_or(ScrapeError::NotListening(port))?;
+    TaskSocket::new(address).map_err(failed)
 }
 
 /// Whether these processes have every listener open. The kernel may give a connection to any of them.
