@@ -19,10 +19,12 @@ pub(crate) fn service_entries(
         let Some(of) = names.find(service, &canary.of).filter(|of| of.id != service.id) else {
             continue;
         };
+        // A published port enforces only the policy of its own service.
+        let reachable = ingress_tasks.get(service.id.as_str()).filter(|_| admits_outside(service));
         canaries.entry(&of.id).or_default().push(CanaryEntry {
             service: service.id.clone(),
             weight: canary.weight,
-            ingress_tasks: ingress_tasks.get(service.id.as_str()).cloned().unwrap_or_default(),
+            ingress_tasks: reachable.cloned().unwrap_or_default(),
         });
     }
     let any_policy = table.services.iter().any(|service| service.options.checks_callers());
@@ -62,6 +64,11 @@ pub(crate) fn service_entries(
         }
     });
     entries.filter(|entry| any_policy || entry.has_options() || entry.wait_seconds != 0).collect()
+}
+
+/// Whether a service's policy allows the clients of published ports and routes.
+pub(crate) fn admits_outside(service: &TableService) -> bool {
+    service.options.allow_from.as_ref().is_none_or(|from| from.iter().any(|name| name == OUTSIDE))
 }
 
 /// The policy of a service whose callers are recorded.
@@ -137,6 +144,18 @@ mod tests {
 
     fn table(services: Vec<TableService>) -> NodeTable {
         NodeTable { services: services.into(), ..NodeTable::default() }
+    }
+
+    #[test]
+    fn a_canary_gets_clients_of_a_published_port_only_if_its_policy_admits_them() {
+        for (policy, expected) in [("api", vec![]), ("api,outside", vec![7])] {
+            let labels = [("shoal.lb.canary-of", "web"), ("shoal.policy.allow-from", policy)];
+            let next = service("web-next", &labels);
+            let table = table(vec![service("web", &[]), next.clone()]);
+            let keys = BTreeMap::from([(next.id.as_str(), vec![7])]);
+            let entries = service_entries(&table, &keys, |_| BTreeSet::new());
+            assert_eq!(entries[0].canaries[0].ingress_tasks, expected);
+        }
     }
 
     #[test]

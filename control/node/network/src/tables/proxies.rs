@@ -2,9 +2,9 @@
 use super::{
     Endpoints, LocalEndpoint, NodeLinks, proxy_names::ProxyNames, requests::share, serves,
 };
-use crate::services::Names;
+use crate::services::{Names, admits_outside};
 use shoal_lb::{EndpointEntry, LbTable, LocalVeth};
-use shoal_model::{NetAddresses, NodeTable, OUTSIDE, TableService, is_proxy};
+use shoal_model::{NetAddresses, NodeTable, TableService, is_proxy};
 use shoal_routes::{Backends, RouteTable, ServiceTasks, routed_id, split_routed_id};
 use std::{
     cell::LazyCell,
@@ -113,10 +113,10 @@ pub(crate) fn backends(
     let mut all: Backends =
         networks.iter().map(|(id, network)| (id.clone(), tasks(id, network))).collect();
     // The programs would drop the proxy's packets to a canary whose policy does not name it.
-    let is_open = |from: &Vec<String>| from.iter().any(|name| name == OUTSIDE);
-    let canaries = table.services.iter().filter(|service| {
-        service.options.canary.is_some() && service.options.allow_from.as_ref().is_none_or(is_open)
-    });
+    let canaries = table
+        .services
+        .iter()
+        .filter(|service| service.options.canary.is_some() && admits_outside(service));
     let names = LazyCell::new(|| Names::new(table));
     for canary in canaries {
         let Some((of, share)) = share(canary, &names) else { continue };
