@@ -61,7 +61,8 @@ pub use netns::{NetNs, namespaces};
 pub use offload::turn_off_lro;
 pub use routes::{HostRoute, HostRoutes, RouteSource, Routes, is_routed, route_of_host, route_to};
 pub use sockets::{
-    Connected, Established, Listener, Transport, destroy_sockets, established, listeners,
+    Connected, Established, Listener, Transport, connecting, destroy_sockets, established,
+    listeners,
 };
 pub use sysctl::has_ipv6;
 pub use veth::{

@@ -8,7 +8,7 @@ use netlink_packet_core::{
 };
 use netlink_packet_sock_diag::{
     AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP, SockDiagDestroy, SockDiagMessage, TCP_ESTABLISHED,
-    TCP_FIN_WAIT2,
+    TCP_FIN_WAIT2, TCP_SYN_SENT,
     inet::{ExtensionFlags, InetRequest, InetResponse, SocketId, StateFlags, nlas::Nla},
 };
 use netlink_sys::{Socket, SocketAddr as NetlinkAddr, protocols::NETLINK_SOCK_DIAG};
@@ -125,6 +125,28 @@ pub fn established() -> Result<Vec<Established>, LinksError> {
             }));
         };
         list(&socket, family, Transport::Tcp, ExtensionFlags::INFO, each).map_err(failed)?;
+    }
+    Ok(found)
+}
+
+/// The TCP sockets of the calling thread's network namespace that wait for an answer to their SYN.
+///
+/// # Errors
+/// When the kernel rejects the request.
+pub fn connecting() -> Result<Vec<Connected>, LinksError> {
+    let failed = |source| LinksError::Sockets { source };
+    let socket = open().map_err(failed)?;
+    let mut found = Vec::new();
+    for family in [AF_INET, AF_INET6] {
+        let each = |listed: InetResponse| {
+            let id = &listed.header.socket_id;
+            found.extend((listed.header.state == TCP_SYN_SENT).then(|| Connected {
+                transport: Transport::Tcp,
+                local: SocketAddr::new(id.source_address.to_canonical(), id.source_port),
+                peer: SocketAddr::new(id.destination_address.to_canonical(), id.destination_port),
+            }));
+        };
+        list(&socket, family, Transport::Tcp, ExtensionFlags::empty(), each).map_err(failed)?;
     }
     Ok(found)
 }

@@ -35,6 +35,7 @@ fn refused_and_forbidden_connections_roll_back_and_an_outage_does_not() {
             "shoal network create -d overlay --ipv6 jobs
              {create} -d --name vault --label shoal.policy.allow-from=db {WEB_IMAGE}
              {create} -d --name queue {WEB_IMAGE} sh -c 'httpd -p 80; sleep 9999'
+             {create} -d --name cache --label shoal.lb.wait=2m {WEB_IMAGE}
              {create} --name db {WEB_IMAGE}"
         ),
     );
@@ -54,6 +55,8 @@ fn refused_and_forbidden_connections_roll_back_and_an_outage_does_not() {
     thread::scope(|scope| {
         scope.spawn(|| expect_rollback("refused", "db:81", "cannot connect to `db:81`"));
         scope.spawn(|| expect_rollback("denied", "vault:80", "`vault:80`, which a policy forbids"));
+        // Its only attempt hangs for the whole update.
+        scope.spawn(|| expect_rollback("hanging", "cache:81", "cannot connect to `cache:81`"));
         create_worker("unlucky", "queue:80");
         sh(node, "shoal service exec queue killall httpd");
         sh(node, "shoal service update -d --env-add RELEASE=2 unlucky");

@@ -1,11 +1,15 @@
 //! Collects the lookups and connections of the tasks whose updates are verified.
+mod stalls;
+
 use super::Plane;
 use crate::inspect::{Names, Sockets};
 use anyhow::Result;
 use shoal_common::boxed;
 use shoal_lb::{CallCounter, ConnectionCounts};
+use shoal_links::{NetNs, connecting};
 use shoal_model::{CallCounts, CallReport, CallTarget, MAX_CALL_TARGETS, OutgoingCalls};
 use shoal_net::{LookupCounts, ServiceLookups};
+use stalls::Stalls;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
@@ -20,6 +24,8 @@ pub struct CallObserver {
     counter: CallCounter,
     /// The network namespaces of the last reading, by their cookies.
     observed: BTreeSet<u64>,
+    /// By the same cookies.
+    stalls: BTreeMap<u64, Stalls>,
     names: Names,
     /// The number of the desired state that `names` is from.
     names_version: Option<u64>,
@@ -50,6 +56,7 @@ impl CallObserver {
             plane,
             counter: block_in_place(|| CallCounter::attach(&cgroup))?,
             observed: BTreeSet::new(),
+            stalls: BTreeMap::new(),
             names: Names::default(),
             names_version: None,
         })
@@ -79,7 +86,10 @@ impl CallObserver {
             let ConnectionCounts { established, failed, denied } = counted.counts;
             let counts = CallCounts { succeeded: established, failed, denied };
             reading.add(&container.task, target(&self.names, counted.destination), counts);
+            let stalls = self.stalls.entry(counted.netns_cookie).or_default();
+            stalls.handle_counts(counted.destination, counted.counts);
         }
+        self.add_stalls(&containers, &mut reading);
         // A connection pool may never connect again, so what is open at the start counts too.
         for cookie in cookies.difference(&self.observed) {
             let Container { task, netns } = &containers[cookie];
@@ -91,6 +101,20 @@ impl CallObserver {
         }
         self.observed = cookies;
         Ok(reading)
+    }
+
+    fn add_stalls(&mut self, containers: &BTreeMap<u64, Container>, reading: &mut Reading) {
+        self.stalls.retain(|cookie, stalls| containers.contains_key(cookie) && !stalls.is_empty());
+        for (cookie, stalls) in &mut self.stalls {
+            let Container { task, netns } = &containers[cookie];
+            // This fails if the container has just ended.
+            let sockets = NetNs::open(netns).and_then(|netns| netns.run_in(connecting)?);
+            for destination in stalls.handle_sockets(sockets.unwrap_or_default()) {
+                tracing::debug!(task, %destination, "a connection attempt still hangs");
+                let counts = CallCounts { failed: 1, ..CallCounts::default() };
+                reading.add(task, target(&self.names, destination), counts);
+            }
+        }
     }
 
     fn update_names(&mut self) {
