@@ -1,10 +1,17 @@
-//! Traces a connection to a name outside the cluster, of a task whose service has a policy. It asks no
-//! resolver, and takes an address that the service was told. Pure.
+//! Traces a connection to a name in the task's DNS, or to one outside the cluster if its service has a
+//! policy. It asks no resolver, and takes an address that the service was told. Pure.
 use super::{CLIENT_PORT, Endpoint, TraceInput, resolve, some_task, trace};
-use crate::{inspect::Names, policies::TaskPolicies};
+use crate::{
+    inspect::Names,
+    names::{add_scopes, name_table},
+    policies::TaskPolicies,
+    tables::Endpoints,
+};
 use shoal_labels::{ALLOW_TO, WATCH};
 use shoal_lb::{Address, AnswerKey, AnsweredName};
-use shoal_model::{FlowEnd, FlowTrace, TraceProtocol, TraceRequest, TraceStage};
+use shoal_model::{
+    FlowEnd, FlowTrace, NodeTable, TableTask, TraceProtocol, TraceRequest, TraceStage,
+};
 use shoal_policy::ALL_PORTS;
 use std::{
     collections::BTreeMap,
@@ -27,7 +34,8 @@ pub(crate) fn trace_by_name(
     let (name, port) = question.to.rsplit_once(':').unwrap_or((&question.to, ""));
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     let known = resolve(table, &question.to);
-    let is_name = known.is_err() && name.contains('.');
+    let in_cluster = if known.is_err() { look_up(table, local, task, &name) } else { None };
+    let is_name = in_cluster.is_some() || known.is_err() && name.contains('.');
     let is_outside =
         matches!(known, Ok((Endpoint::Address(to), _)) if super::task_at(table, to).is_none());
     if (is_name || is_outside) && !local.contains_key(&task.id) {
@@ -36,6 +44,15 @@ pub(crate) fn trace_by_name(
         return Err(format!(
             "{from} runs on {node}, which decides about {to}: ask the daemon there"
         ));
+    }
+    if let Some(address) = in_cluster {
+        let to = if port.is_empty() {
+            address.to_string()
+        } else {
+            let invalid = |_| format!("{port:?} in {} is not a port", question.to);
+            SocketAddr::new(address, port.parse().map_err(invalid)?).to_string()
+        };
+        return trace(input, &TraceRequest { to, ..question.clone() });
     }
     let Some((service, policy)) = policies.of_task(&task.id).filter(|_| is_name) else {
         return trace(input, question);
@@ -95,4 +112,13 @@ pub(crate) fn trace_by_name(
     traced.stages.insert(0, stage);
     traced.destination.name = Some(name);
     Ok(traced)
+}
+
+/// The first address that the task gets for an alias, a host name, a group or a second name.
+fn look_up(table: &NodeTable, local: &Endpoints, task: &TableTask, name: &str) -> Option<IpAddr> {
+    let mut names = name_table(table);
+    let mut view = add_scopes(&mut names, table, local).remove(&*task.id).unwrap_or_default();
+    view.extend(task.networks.iter().map(|at| at.network_id.clone()));
+    let (addresses, _) = names.find(&view, name)?;
+    addresses.first().copied()
 }
