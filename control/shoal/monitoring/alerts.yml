@@ -26,8 +26,9 @@ groups:
           summary: "{{ $value }} nodes of the cluster are down"
           description: "`docker node ls` on a manager names them."
 
+      # A database's replicas are always withdrawn. ShoalFindings fires if no task passes its check.
       - alert: ShoalServiceWithoutBackends
-        expr: sum by (service) (shoal_lb_backends{state="serving"}) == 0 and sum by (service) (shoal_lb_backends) > 0
+        expr: sum by (service) (shoal_lb_backends{state=~"serving|withdrawn"}) == 0 and sum by (service) (shoal_lb_backends) > 0
         for: 2m
         labels: { severity: critical }
         annotations:

@@ -54,6 +54,10 @@ tests:
         values: "2 0x10"
       - series: 'shoal_lb_backends{service="web", state="out"}'
         values: "0 2x10"
+      - series: 'shoal_lb_backends{service="replica", state="serving"}'
+        values: "0x10"
+      - series: 'shoal_lb_backends{service="replica", state="withdrawn"}'
+        values: "1x10"
       - series: 'shoal_lb_backends{service="none", state="serving"}'
         values: "0x10"
       - series: 'shoal_lb_backends{service="none", state="out"}'
