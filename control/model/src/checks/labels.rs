@@ -106,7 +106,7 @@ impl Probe {
         }
         let (kind, rest) = text.split_once(':')?;
         let rest = rest.trim();
-        match kind {
+        match kind.to_ascii_lowercase().as_str() {
             "tcp" => port(rest).map(Probe::Tcp),
             "http" if rest.bytes().all(|byte| byte.is_ascii_graphic()) => {
                 let (number, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -146,8 +146,9 @@ fn port(text: &str) -> Option<u16> {
 }
 
 fn ports(text: &str) -> Option<Vec<u16>> {
-    let ports: Vec<u16> = text.split(',').map(port).collect::<Option<_>>()?;
-    (ports.len() <= MAX_CLOSED_PORTS).then_some(ports)
+    let entries = text.split(',').filter(|entry| !entry.trim().is_empty());
+    let ports: Vec<u16> = entries.map(port).collect::<Option<_>>()?;
+    (1..=MAX_CLOSED_PORTS).contains(&ports.len()).then_some(ports)
 }
 
 fn flag(text: &str) -> Option<bool> {
