@@ -7,7 +7,7 @@ names() {
     case $answer in *Name:*) ;; *) echo "$answer" && false ;; esac
 }
 closed() { [ "$(get 1 "http://$1/")" != vault ] || { echo "$1 answers" && false; }; }
-withdrawn() { [ ! -e /reports/has-primary ] || closed primary; }
+withdrawn() { [ ! -e /reports/has-primary ] || closed writable; }
 
 # A server that cannot start, as on a full disk, has to end so that it is replaced.
 set -e

@@ -1,7 +1,7 @@
-# Only the first slot passes the readiness check. The other answers like a closed service.
+# Only the primary passes the readiness check. The replica answers like a closed service.
 set -e
 mkdir -p /site
-if [ "$SLOT" = 1 ]; then
+if [ "$ROLE" = primary ]; then
     echo primary | tee /site/primary >/site/index.html
 else
     echo vault >/site/index.html

@@ -156,8 +156,9 @@ fn demand(state: &State, spec: &docker::ServiceSpec) -> Demand {
     let options =
         ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()));
     let vips = u64::from(uses_vip(spec)) + u64::from(options.second_name().is_some());
+    let members = if options.group().is_some() { shoal_model::checks::MAX_MEMBERS } else { 1 };
     // A canary's tasks are also backends of another service.
-    let backends = tasks * (vips + u64::from(options.canary.is_some()));
+    let backends = tasks * (vips * members as u64 + u64::from(options.canary.is_some()));
     // A node has these once, so they count for the first network alone.
     let mut once = (
         (options.allow_from.iter().flatten().count() + options.limited.len()) as u64,

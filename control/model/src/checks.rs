@@ -9,6 +9,9 @@ pub use labels::{Checks, Probe, SecondName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Services in one group. Each member's VIPs list the tasks of all members.
+pub const MAX_MEMBERS: usize = 16;
+
 /// The option with [`crate::ServiceOptions::second_vips`], as JSON. It is not a label.
 pub const SECOND_VIPS_OPTION: &str = "second-vips";
 

@@ -80,13 +80,15 @@ pub fn uses_vip(spec: &docker::ServiceSpec) -> bool {
     mode != Some(docker::EndpointSpecModeEnum::DNSRR)
 }
 
-/// Whether its tasks are on the routing mesh: the service publishes ports, or is the canary of a
-/// service that may, or has a route and no other network on which the HTTP proxy could reach it.
+/// Whether its tasks are on the routing mesh: the service publishes ports, or is the canary or in
+/// the group of a service that may, or has a route and no other network on which the HTTP proxy could
+/// reach it.
 pub fn uses_routing_mesh(spec: &docker::ServiceSpec) -> bool {
     let needs_network = spec.labels.as_ref().is_some_and(|all| all.contains_key(HTTP_HOST_LABEL))
         && cluster_attachments(spec) == 0
         && NodeNetwork::exclusive(attachments(spec)).is_none();
-    publishes_ports(spec) || options(spec).canary.is_some() || needs_network
+    let is_in_group = spec.labels.as_ref().is_some_and(|all| all.contains_key(shoal_labels::GROUP));
+    publishes_ports(spec) || options(spec).canary.is_some() || is_in_group || needs_network
 }
 
 /// Whether there are [`requested_ports`], without reading all of them.

@@ -434,6 +434,11 @@ impl ServiceOptions {
         of.chain(allowed.map(|name| (ALLOW_FROM, name.as_str())))
     }
 
+    /// The name under which it is balanced together with other services of its stack.
+    pub fn group(&self) -> Option<&str> {
+        self.checks.as_ref()?.group.as_deref()
+    }
+
     /// The name of the tasks that pass the second check.
     pub fn second_name(&self) -> Option<&str> {
         Some(&self.checks.as_ref()?.second.as_ref()?.name)

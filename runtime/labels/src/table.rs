@@ -100,6 +100,8 @@ labels! {
             "clients' TCP connections to these ports are closed when a task is withdrawn";
         CHECK_SINGLE "shoal.lb.check.single" [Service] GUARD FLAG, "`false`",
             "only one task may pass; while several do, none gets new connections";
+        GROUP "shoal.lb.group" [Service] PLAIN Form("a name, such as `db`"), "none",
+            "up to 16 services of a stack are balanced as one under this DNS name; their own names lead to their tasks";
         SECOND_NAME "shoal.lb.second-name" [Service] PLAIN Form("a name, such as `db-read`"), "none",
             "a DNS name with its own VIP, which leads to the tasks that pass `second-check`";
         SECOND_CHECK "shoal.lb.second-check" [Service] PLAIN Form("as `shoal.lb.check`"), "none",

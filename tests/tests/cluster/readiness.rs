@@ -5,6 +5,7 @@ use crate::{
     status::advised,
 };
 use anyhow::ensure;
+use serde_json::json;
 use shoal_tests::{Cluster, RunningTask, WEB_IMAGE, nslookup, patiently, wait_for};
 use std::{
     fs,
@@ -13,6 +14,7 @@ use std::{
     path::PathBuf,
 };
 
+const PAGE: &str = include_str!("../../../docs/network/readiness-checks.md");
 /// Serves the task's ID on two ports, and echoes on a third.
 const SERVER: &str = "mkdir /site; echo $TASK >/site/index.html; httpd -p 80 -h /site; \
     httpd -p 81 -h /site; nc -ll -p 7 -e cat & sleep 9999";
@@ -118,6 +120,58 @@ fn every_path_follows_the_check_even_without_a_manager() {
     set_role(&tasks[2], "primary");
     leads_to(&tasks[2]);
     answers(cluster, client, "http://db-read/", &tasks[1].id);
+}
+
+#[test]
+fn the_manuals_group_of_services_has_one_primary() {
+    let cluster = &own_swarm(2);
+    let manager = cluster.node(0);
+    let server = SERVER
+        .replace("echo $TASK", "hostname")
+        .replace("-p 81", "-p 8008")
+        .replace("-p 7", "-p 5432");
+    let member = |name: &str, node: usize| {
+        let placement = json!({"constraints": [format!("node.hostname==node{node}")]});
+        json!({
+            "image": WEB_IMAGE,
+            "hostname": name,
+            "command": ["sh", "-c", server],
+            "deploy": {"placement": placement},
+        })
+    };
+    let mut stack = json!({"services": {
+        "patroni1": member("patroni1", 1),
+        "patroni2": member("patroni2", 2),
+        "patroni3": member("patroni3", 1),
+    }});
+    stack["services"]["patroni1"]["ports"] = json!(["8080:80", "5000:5432"]);
+    let labels = PAGE.split("```yaml\n").nth(2).unwrap().split("```").next().unwrap();
+    fs::write(manager.data_root().join("compose.yml"), stack.to_string()).unwrap();
+    fs::write(manager.data_root().join("labels.yml"), labels).unwrap();
+    sh(manager, "shoal stack deploy -d -c compose.yml -c labels.yml pg");
+    let [first, second, third] = ["pg_patroni1", "pg_patroni2", "pg_patroni3"]
+        .map(|name| cluster.wait_for_tasks(name, 1, patiently()).unwrap().remove(0));
+    let published = format!("http://{}:8080/", manager.addr());
+
+    set_role(&second, "primary");
+    set_role(&third, "replica");
+    answers(cluster, &first, "http://db/", "patroni2");
+    answers(cluster, &first, &published, "patroni2");
+    answers(cluster, &first, "http://db-read/", "patroni3");
+    answers(cluster, &second, "http://patroni1/", "patroni1");
+    let trace = sh(manager, "shoal lb trace pg_patroni1 db-read:80");
+    assert!(trace.contains(&third.id[..12]), "{trace}");
+
+    let connect = || TcpStream::connect((manager.addr(), 5000));
+    let mut open = cluster.client(0).in_network(connect).unwrap().unwrap();
+    open.set_read_timeout(Some(patiently())).unwrap();
+    open.write_all(b"x").unwrap();
+    open.read_exact(&mut [0]).unwrap();
+    set_role(&second, "replica");
+    assert_eq!(open.read_exact(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    set_role(&third, "primary");
+    answers(cluster, &second, "http://db/", "patroni3");
+    answers(cluster, &second, &published, "patroni3");
 }
 
 #[test]

@@ -56,7 +56,8 @@ impl Wanted {
             [("db", 1), ("shop_web", self.replicas), ("shop_vault", 2), ("shop_caller", NODES)];
         let all = all.into_iter().chain(self.has_extra.then_some(("extra_app", 2)));
         let all = all.chain(self.has_fetcher.then_some(("fetcher", NODES)));
-        let all = all.chain(self.has_primary.then_some(("primary", 2)));
+        let all =
+            all.chain([("primary", 1), ("replica", 1)].into_iter().filter(|_| self.has_primary));
         let all = all.chain(self.ledger_rows.map(|_| ("ledger_db", 1)));
         all.map(|(service, count)| (service.to_owned(), count)).collect()
     }
@@ -141,20 +142,26 @@ pub(crate) fn fetch(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds a service with a readiness check and waiting connections, once all nodes have this version.
+/// Adds a group with a readiness check and waiting connections, once all nodes have this version.
 /// No caller may reach its replica, and a round settles only when all nodes know its primary.
 pub(crate) fn follow_primary(world: &World) -> anyhow::Result<()> {
+    for role in ["primary", "replica"] {
+        add_member(world, role)?;
+    }
+    world.wanted.lock().has_primary = true;
+    Ok(fs::write(world.file("reports/has-primary"), "")?)
+}
+
+fn add_member(world: &World, role: &str) -> anyhow::Result<()> {
     let create = format!(
-        "service create -d --no-resolve-image --name primary --replicas 2 --restart-delay 1s \
-         --network shop_default --env SLOT={{{{.Task.Slot}}}} --label shoal.lb.wait=10s \
+        "service create -d --no-resolve-image --name {role} --env ROLE={role} --restart-delay 1s \
+         --network shop_default --label shoal.lb.group=writable --label shoal.lb.wait=10s \
          --label shoal.lb.check=http:80/primary --label shoal.lb.check.single=true \
          --update-failure-action continue --update-monitor 1s \
          --mount type=bind,src={},dst=/soak,readonly {WEB_IMAGE} sh /soak/primary.sh",
         fs::canonicalize("soak")?.display(),
     );
-    world.unless(&create, || Ok(world.get("/services/primary").is_ok()))?;
-    world.wanted.lock().has_primary = true;
-    Ok(fs::write(world.file("reports/has-primary"), "")?)
+    world.unless(&create, || Ok(world.get(&format!("/services/{role}")).is_ok()))
 }
 
 pub(crate) fn remove_stack(world: &World, stack: &str) -> anyhow::Result<()> {
@@ -173,7 +180,7 @@ pub(crate) fn remove_stack(world: &World, stack: &str) -> anyhow::Result<()> {
 pub(crate) fn remove(world: &World) -> anyhow::Result<()> {
     crate::actions::trust::set(world, "")?;
     world.command(&format!("address rm {FLOATING}"))?;
-    world.command("service rm db fetcher primary")?;
+    world.command("service rm db fetcher primary replica")?;
     world.command("config rm register")?;
     crate::ledger::remove(world)?;
     remove_stack(world, "extra")?;

@@ -29,6 +29,7 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | CHECK_TIMEOUT
         | CHECK_CLOSE
         | CHECK_SINGLE
+        | GROUP
         | SECOND_NAME
         | SECOND_CHECK
         | WAIT

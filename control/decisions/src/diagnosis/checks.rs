@@ -1,7 +1,7 @@
 //! Problems with readiness checks. A withdrawn task is not one, since every replica of a database
 //! is withdrawn.
 use super::{HealthReports, finding, list};
-use shoal_labels::{CHECK, CHECK_TIMEOUT};
+use shoal_labels::{CHECK, CHECK_TIMEOUT, GROUP};
 use shoal_model::{
     Fault, Finding, Node, NodeState, Service, Severity, State, Task, checks::CheckProblem,
 };
@@ -57,7 +57,10 @@ fn describe(
         Fault::NoTaskReady => found(
             Severity::Critical,
             format!("no task passes the readiness check, so the service gets no traffic: {tasks}"),
-            format!("see `shoal service logs {name}`, or correct the label {CHECK}"),
+            format!(
+                "see `shoal service logs {name}`, or correct the label {CHECK}; if the primary is \
+                 in another service, give both the same label {GROUP}"
+            ),
         ),
         Fault::SeveralPrimaries => found(
             Severity::Critical,

@@ -2,7 +2,8 @@
 use crate::{OptionError, options::service_name};
 use serde::{Deserialize, Serialize};
 use shoal_labels::{
-    CHECK, CHECK_CLOSE, CHECK_INTERVAL, CHECK_SINGLE, CHECK_TIMEOUT, SECOND_CHECK, SECOND_NAME,
+    CHECK, CHECK_CLOSE, CHECK_INTERVAL, CHECK_SINGLE, CHECK_TIMEOUT, GROUP, SECOND_CHECK,
+    SECOND_NAME,
 };
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -20,11 +21,12 @@ const PORT_FORMS: &str = "up to 32 ports separated by commas";
 const NAME_FORMS: &str = "a name of up to 63 letters, digits, dashes and underscores";
 
 /// Each label, and another one without which it has no effect.
-const NEEDS: [[&str; 2]; 7] = [
+const NEEDS: [[&str; 2]; 8] = [
     [CHECK_INTERVAL, CHECK],
     [CHECK_TIMEOUT, CHECK],
     [CHECK_CLOSE, CHECK],
     [CHECK_SINGLE, CHECK],
+    [GROUP, CHECK],
     [SECOND_NAME, SECOND_CHECK],
     [SECOND_CHECK, SECOND_NAME],
     [SECOND_CHECK, CHECK],
@@ -43,6 +45,8 @@ pub struct Checks {
     pub close: Vec<u16>,
     /// Whether only one task may pass.
     pub is_single: bool,
+    /// The name under which it is balanced together with other services, in lower case.
+    pub group: Option<String>,
     /// Another name, with its own check.
     pub second: Option<SecondName>,
 }
@@ -94,6 +98,7 @@ impl Checks {
             timeout: read(label, CHECK_TIMEOUT, TIME_FORMS, time)?.unwrap_or(DEFAULT_TIMEOUT),
             close: read(label, CHECK_CLOSE, PORT_FORMS, ports)?.unwrap_or_default(),
             is_single: read(label, CHECK_SINGLE, "true or false", flag)?.unwrap_or(false),
+            group: read(label, GROUP, NAME_FORMS, service_name)?.map(str::to_ascii_lowercase),
             second: second_name.zip(second_probe).map(|(name, probe)| SecondName { name, probe }),
         }))
     }
@@ -188,6 +193,12 @@ mod tests {
     }
 
     #[test]
+    fn other_case_and_empty_entries_change_nothing() {
+        let clean = parse("check=http:80/A;check.close=1,2;group=db").unwrap();
+        assert_eq!(parse("check=HTTP:80/A;check.close=1, 2,;group=DB"), Ok(clean));
+    }
+
+    #[test]
     fn an_invalid_label_is_rejected_with_its_cause() {
         for (labels, cause) in [
             ("check=8008/primary", "specify http:PORT/PATH"),
@@ -201,6 +212,7 @@ mod tests {
             ("check=tcp:1;check.close=true", "ports separated by commas"),
             ("check=tcp:1;second-name=a.b;second-check=tcp:2", "63 letters"),
             ("check=tcp:1;second-name=a", "without shoal.lb.second-check"),
+            ("group=db", "without shoal.lb.check"),
             ("check.single=true", "without shoal.lb.check"),
         ] {
             let error = parse(labels).unwrap_err().to_string();

@@ -2,6 +2,7 @@
 //!
 //! A task without a result is withdrawn. The last results of a node that cannot be reached stay in
 //! force, because its tasks keep running while its daemon restarts.
+use crate::groups::{Pool, pooled_with};
 use serde::{Deserialize, Serialize};
 use shoal_model::{
     Fault, NodeTable, TableService, TableTask,
@@ -45,28 +46,38 @@ impl KnownResults {
     /// Returns the table with each task's [`Admission`].
     pub(crate) fn applied_to(&self, table: &NodeTable) -> NodeTable {
         let mut applied = table.clone();
-        for service in checked(table) {
-            let mut passing = self.passing(service);
-            if is_single(service) && passing.len() > 1 {
+        for pool in Pool::all(table) {
+            let mut passing = self.passing(&pool);
+            if pool.is_single() && passing.len() > 1 {
                 passing.clear();
             }
             let admitted = BTreeSet::from_iter(passing.into_iter().map(|task| &task.id));
-            let mut next = service.clone();
-            for task in &mut next.tasks {
-                task.admission = Admission {
-                    is_withdrawn: !admitted.contains(&task.id),
-                    serves_second_name: self.of_task(task).second.has_passed(),
-                };
+            for service in pool.members {
+                let mut next = service.clone();
+                for task in &mut next.tasks {
+                    task.admission = Admission {
+                        is_withdrawn: !admitted.contains(&task.id),
+                        serves_second_name: self.of_task(task).second.has_passed(),
+                    };
+                }
+                applied.services.set(&service.id, Some(next));
             }
-            applied.services.set(&service.id, Some(next));
         }
         applied
     }
 
-    /// What an operator has to know about a service's checks.
-    pub(crate) fn problems(&self, service: &TableService) -> Vec<CheckProblem> {
+    /// What an operator has to know about the checks.
+    pub(crate) fn problems(&self, table: &NodeTable) -> Vec<CheckProblem> {
+        let mut all = Vec::new();
+        for pool in Pool::all(table) {
+            all.extend(pool.members.iter().flat_map(|service| self.problems_of(service, &pool)));
+        }
+        all
+    }
+
+    fn problems_of(&self, service: &TableService, pool: &Pool<'_>) -> Vec<CheckProblem> {
         let running = || service.tasks.iter().filter(|task| task.serving);
-        let passing = self.passing(service);
+        let passing = self.passing(pool);
         let mut problems = Vec::new();
         let mut report = |fault, result_of: &dyn Fn(&TableTask) -> Option<CheckResult>| {
             let tasks = running().filter_map(|task| Some((task.id.clone(), result_of(task)?)));
@@ -77,7 +88,7 @@ impl KnownResults {
         };
         if passing.is_empty() {
             report(Fault::NoTaskReady, &|task| Some(self.of_task(task).main));
-        } else if is_single(service) && passing.len() > 1 {
+        } else if pool.is_single() && passing.len() > 1 {
             report(Fault::SeveralPrimaries, &|task| {
                 passing.contains(&task).then_some(CheckResult::Passed)
             });
@@ -94,11 +105,11 @@ impl KnownResults {
     }
 
     /// The running tasks that pass the main check.
-    fn passing<'a>(&self, service: &'a TableService) -> Vec<&'a TableTask> {
+    fn passing<'a>(&self, pool: &Pool<'a>) -> Vec<&'a TableTask> {
         let passes = |task: &&TableTask| task.serving && self.of_task(task).main.has_passed();
-        let mut passing = Vec::from_iter(service.tasks.iter().filter(passes));
+        let mut passing = Vec::from_iter(pool.tasks().filter(passes));
         // A primary whose host has died never takes back its claim.
-        if is_single(service) && passing.iter().any(|task| self.is_current(task)) {
+        if pool.is_single() && passing.iter().any(|task| self.is_current(task)) {
             passing.retain(|task| self.is_current(task));
         }
         passing
@@ -116,11 +127,11 @@ impl KnownResults {
     /// Drops the stale claims that a new primary has overruled. Otherwise they would count again
     /// as soon as the new primary failed one check.
     pub(crate) fn forget_former_primaries(&mut self, table: &NodeTable) {
-        for service in checked(table).filter(|service| is_single(service)) {
-            if !self.passing(service).iter().any(|task| self.is_current(task)) {
+        for pool in Pool::all(table).into_iter().filter(Pool::is_single) {
+            if !self.passing(&pool).iter().any(|task| self.is_current(task)) {
                 continue;
             }
-            for task in service.tasks.iter().filter(|task| !self.current.contains(&task.node_id)) {
+            for task in pool.tasks().filter(|task| !self.current.contains(&task.node_id)) {
                 let stale = self.nodes.get_mut(&task.node_id).and_then(|all| all.get_mut(&task.id));
                 if let Some(stale) = stale.filter(|stale| stale.main.has_passed()) {
                     tracing::debug!(task = task.id, "a new primary replaces one on a silent node");
@@ -136,15 +147,10 @@ pub(crate) fn checked(table: &NodeTable) -> impl Iterator<Item = &TableService> 
     table.services.iter().filter(|service| service.options.is_checked)
 }
 
-/// IDs of the services whose running tasks are all withdrawn.
+/// IDs of the services whose pool has only withdrawn tasks.
 pub(crate) fn unserved(table: &NodeTable) -> BTreeSet<String> {
-    let unserved = checked(table)
-        .filter(|service| service.tasks.iter().all(|task| task.admission.is_withdrawn));
-    unserved.map(|service| service.id.clone()).collect()
-}
-
-fn is_single(service: &TableService) -> bool {
-    service.options.checks.as_ref().is_some_and(|checks| checks.is_single)
+    let served = pooled_with(table, |task| !task.admission.is_withdrawn);
+    checked(table).map(|service| service.id.clone()).filter(|id| !served.contains(id)).collect()
 }
 
 #[cfg(test)]

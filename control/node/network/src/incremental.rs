@@ -7,6 +7,7 @@ mod tests;
 pub(crate) use index::Index;
 
 use crate::{
+    groups::GroupId,
     input::Input,
     tables::{Endpoints, LocalEndpoint, NodeLinks, lb_table, links, segments, with_own_networks},
 };
@@ -49,7 +50,7 @@ impl Part {
         let is_of_tasks = ids.iter().all(|id| change.differs_only_in_tasks(id))
             && change.endpoints(&containers).all(|endpoint| endpoint.container.is_none());
         change.add_namesakes(&mut ids);
-        change.add_canaries(&mut ids);
+        change.add_canaries_and_groups(&mut ids);
         if ids.len() > FEW.max(new.table.services.len() / 2) {
             return None;
         }
@@ -175,10 +176,14 @@ impl<'a> Change<'a> {
         ids.extend(names.into_iter().flat_map(|name| self.index.find(name)));
     }
 
-    /// A canary's tasks are backends of another service, which may have further canaries.
-    fn add_canaries(self, ids: &mut Ids<'a>) {
+    /// The tasks of a canary or of a group's member are backends of other services, which may have
+    /// further canaries.
+    fn add_canaries_and_groups(self, ids: &mut Ids<'a>) {
         let mut open = Vec::from_iter(ids.iter().copied());
         while let Some(id) = open.pop() {
+            let groups = self.versions(id).into_iter().flatten().filter_map(GroupId::of);
+            let members = groups.flat_map(|group| self.index.find(Key::Group(group)));
+            open.extend(members.filter(|id| ids.insert(id)));
             let Some(service) = self.new.table.services.get(id) else { continue };
             let of =
                 service.options.canary.iter().flat_map(|canary| self.named(service, &canary.of));

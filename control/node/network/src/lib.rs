@@ -21,6 +21,7 @@ mod change_log;
 mod checks;
 mod direct;
 mod error;
+mod groups;
 mod guests;
 mod host_gateway;
 mod incremental;

@@ -15,9 +15,8 @@ pub(crate) fn name_table(table: &NodeTable) -> NameTable {
         let v6 = network.subnet6.map(IpNetwork::V6);
         let subnets = [IpNetwork::V4(network.subnet)].into_iter().chain(v6).collect();
         let services = table.services.iter().filter_map(|service| names_on(&network.id, service));
-        let second =
-            table.services.iter().filter_map(|service| second_name_on(&network.id, service));
-        names.add_network(&network.id, &network.name, subnets, services.chain(second));
+        let added = table.services.iter().flat_map(|service| added_names(&network.id, service));
+        names.add_network(&network.id, &network.name, subnets, services.chain(added));
         for (name, (_, addresses)) in host_names(table.services.iter(), &network.id) {
             names.add_host_name(&network.id, &name, addresses);
         }
@@ -83,9 +82,27 @@ fn names_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames
     Some(ServiceNames {
         name: &service.name,
         aliases: aliases.unwrap_or_default(),
-        vips: vip.map(both).unwrap_or_default(),
+        // The VIP of a group's member leads to the whole group.
+        vips: vip.filter(|_| service.options.group().is_none()).map(both).unwrap_or_default(),
         tasks: serving.map(|(task, at)| (task.name.clone(), both(at))).collect(),
         ports: named_ports(service).collect(),
+    })
+}
+
+/// The names that a service has by its labels.
+fn added_names<'s>(
+    network: &str,
+    service: &'s TableService,
+) -> impl Iterator<Item = ServiceNames<'s>> + use<'s> {
+    group_name_on(network, service).into_iter().chain(second_name_on(network, service))
+}
+
+fn group_name_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames<'s>> {
+    Some(ServiceNames {
+        name: service.options.group()?,
+        aliases: &[],
+        vips: both(service.vips.iter().find(|vip| vip.network_id == network)?),
+        ..names_on(network, service)?
     })
 }
 

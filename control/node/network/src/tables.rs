@@ -29,6 +29,7 @@ pub(crate) use unresponsive::{lost_addresses, without_lost, without_unresponsive
 use crate::{ContainerLink, NetworkDefinition, PortBinding};
 use crate::{
     direct::direct,
+    groups::share_backends,
     names::{add_scopes, name_table, public_ports, publish},
     nearness::{Nearness, near_for_connections, preferred_for_connections},
     own_networks::subnets,
@@ -229,6 +230,7 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
             ingress_tasks.insert(service.id.as_str(), keys);
         }
     }
+    share_backends(&mut lb, table, &ingress_tasks);
     lb.services = service_entries(table, &ingress_tasks, |service| {
         preferred_for_connections(service, node, local)
     });
@@ -343,12 +345,17 @@ fn may_run(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
 
 /// Whether callers on a network get a service's starting tasks. That holds on its stack's own networks
 /// while no task serves: it may become healthy only after another service has set it up. The callers
-/// of a canary have other tasks to go to, and those of a service with a check or a wait want a ready one.
+/// of a canary have other tasks to go to, and a check or a wait asks for a ready task.
 pub(crate) fn offers_starting_tasks(service: &TableService, network: &str) -> bool {
-    service.options.stack_networks.iter().any(|own| own == network)
+    is_starting_in_stack(service, network)
         && service.options.canary.is_none()
         && !service.options.is_checked
         && service.options.wait_seconds.is_none()
+}
+
+/// Whether this is a network of the service's stack, and no task serves yet.
+pub(crate) fn is_starting_in_stack(service: &TableService, network: &str) -> bool {
+    service.options.stack_networks.iter().any(|own| own == network)
         && !service.tasks.iter().any(|task| task.serving)
 }
 
@@ -409,7 +416,8 @@ fn published(
     local: &Endpoints,
 ) -> Vec<u32> {
     let mut keys = Vec::new();
-    if !service.has_ports() && service.options.canary.is_none() {
+    let serves_others = service.options.canary.is_some() || service.options.group().is_some();
+    if !service.has_ports() && !serves_others {
         return keys;
     }
     let near = near_for_connections(service, node, local);

@@ -75,13 +75,14 @@ fn subject(service: &Service) -> Result<Subject, ApiError> {
     }
     let labels = || spec.labels.iter().flatten();
     let options = ServiceOptions::from_accepted_labels(&option_labels(labels()));
+    // These get a share of what another service's ports receive.
+    let serves_others = options.canary.is_some() || options.group().is_some();
     Ok(Subject {
         name: name.to_owned(),
         stack: options.stack,
         resolvers: own_resolvers(spec).collect(),
-        // A canary gets a share of what another service's ports and routes receive.
         is_public: publishes_ports(spec)
-            || options.canary.is_some()
+            || serves_others
             || labels().any(|(label, _)| asks_for_route(label)),
         max_callers: options.watches_callers.then_some(MAX_ALLOWED_SERVICES),
     })

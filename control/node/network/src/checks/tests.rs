@@ -1,3 +1,5 @@
+mod groups;
+
 use super::*;
 use crate::{
     PortBinding,
@@ -52,7 +54,7 @@ fn backends(vips: &[VipEntry]) -> String {
 }
 
 fn faults(known: &KnownResults) -> Vec<Fault> {
-    known.problems(&database().services[0]).iter().map(|problem| problem.fault).collect()
+    known.problems(&database()).iter().map(|problem| problem.fault).collect()
 }
 
 #[test]

@@ -1,4 +1,5 @@
 //! Finds services by what relates them to others, without reading the table. Pure.
+use crate::groups::GroupId;
 use shoal_model::{TableList, TableService, Transport};
 use std::{
     collections::BTreeSet,
@@ -19,6 +20,7 @@ pub(super) enum Key<'a> {
     /// It may be a canary of a service with this name.
     CanaryOf(String),
     IsCanary,
+    Group(GroupId<'a>),
     HasPolicy,
     IsDirect,
 }
@@ -75,6 +77,10 @@ pub(super) fn keys(service: &TableService) -> Vec<Key<'_>> {
     if let Some(name) = options.second_name() {
         keys.extend(service.second_vips().map(|at| Key::dns(&at.network_id, name)));
     }
+    if let Some(name) = options.group() {
+        keys.extend(service.vips.iter().map(|at| Key::dns(&at.network_id, name)));
+    }
+    keys.extend(GroupId::of(service).map(Key::Group));
     for task in &service.tasks {
         keys.extend([Key::Task(&task.id), Key::Node(&task.node_id)]);
         for name in task.host_names.iter().chain([&task.name]) {

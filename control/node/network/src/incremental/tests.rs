@@ -129,6 +129,28 @@ fn a_node_without_tasks_is_still_there_and_so_is_a_container_that_is_being_stopp
 }
 
 #[test]
+fn a_change_of_one_member_reaches_the_vips_of_its_whole_group() {
+    let labels = [("shoal.lb.check", "tcp:1"), ("shoal.lb.group", "db")];
+    let labels = labels.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
+    let mut services = Vec::from_iter((0..6).map(|number| service(number, 1)));
+    for member in &mut services[..3] {
+        member.options = ServiceOptions::from_accepted_labels(&labels);
+    }
+    let old = input(services);
+    let edits: [fn(&mut TableService); 2] = [
+        |member| member.tasks[0].admission.is_withdrawn = true,
+        |member| member.options = ServiceOptions::default(),
+    ];
+    for edit in edits {
+        let mut new = old.clone();
+        edit(&mut Arc::make_mut(&mut new.table).services[1]);
+        assert_eq!(new.lb_table().vips[0].backends.len(), 2);
+        let [partial, full] = changes(&old, &new);
+        assert_eq!(partial, full);
+    }
+}
+
+#[test]
 fn tasks_come_and_go_beside_policies_and_canaries_without_the_complete_table() {
     let mut services: Vec<_> = (0..15).map(|number| service(number, 2)).collect();
     for (guarded, from) in [(1, "s2"), (3, "s9"), (5, "outside")] {

@@ -107,6 +107,9 @@ fn options(options: &ServiceOptions) -> BTreeMap<String, String> {
     if let Some(seconds) = options.wait_seconds {
         label(shoal_labels::WAIT, format!("{seconds}s"));
     }
+    if let Some(group) = options.group() {
+        label(shoal_labels::GROUP, group.to_owned());
+    }
     if options.transport == Transport::Direct {
         label(TRANSPORT, "direct".to_owned());
     }

@@ -91,6 +91,7 @@ fn trace(input: TraceInput<'_>, question: &TraceRequest) -> Result<FlowTrace, St
     };
     if let (Origin::Overlay, Endpoint::Service(service), Some(task)) = (&origin, &to, task)
         && !service.vips.is_empty()
+        && service.options.group().is_none()
     {
         // Its packets come here with the address of a task.
         let peer = table.peers.iter().find(|peer| peer.node_id == task.node_id);
@@ -384,7 +385,7 @@ fn some_task<'a>(service: &'a TableService, local: &Endpoints) -> Result<&'a Tab
 /// The service's VIPs, or without any the addresses of its serving tasks.
 fn service_addresses(service: &TableService) -> Vec<IpAddr> {
     let vips: Vec<IpAddr> = service.vips.iter().flat_map(addresses).collect();
-    if !vips.is_empty() {
+    if !vips.is_empty() && service.options.group().is_none() {
         return vips;
     }
     let serving = service.tasks.iter().filter(|task| task.serving);

@@ -1,6 +1,6 @@
 //! The names that a task finds before the common ones: its own, then those of its stack. Pure.
-use super::{both, host_names, names_on, second_name_on};
-use crate::tables::{Endpoints, offers_starting_tasks};
+use super::{added_names, both, host_names, names_on};
+use crate::tables::{Endpoints, is_starting_in_stack, offers_starting_tasks};
 use shoal_dns::{NameTable, Scope, ServiceNames};
 use shoal_model::{NodeTable, TableService, TableTask};
 use std::{
@@ -43,10 +43,10 @@ fn add_stack(names: &mut NameTable, stack: &str, services: &[&TableService]) {
     });
     for network in BTreeSet::from_iter(addresses.map(|at| at.network_id.as_str())) {
         let named = services.iter().filter_map(|service| names_in_stack(network, service));
-        let second = services.iter().filter_map(|service| second_name_on(network, service));
+        let added = services.iter().flat_map(|service| added_names(network, service));
         let hosts = host_names(services.iter().copied(), network);
         let hosts = hosts.into_iter().map(|(name, (_, addresses))| (name, addresses));
-        names.add_scope(Scope::Stack(stack), network, named.chain(second), hosts);
+        names.add_scope(Scope::Stack(stack), network, named.chain(added), hosts);
     }
 }
 
@@ -54,7 +54,9 @@ fn add_stack(names: &mut NameTable, stack: &str, services: &[&TableService]) {
 /// nginx keeps its first answer.
 fn names_in_stack<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames<'s>> {
     let mut names = names_on(network, service)?;
-    if names.vips.is_empty() && offers_starting_tasks(service, network) {
+    let is_starting_member =
+        service.options.group().is_some() && is_starting_in_stack(service, network);
+    if is_starting_member || names.vips.is_empty() && offers_starting_tasks(service, network) {
         let starting = service.tasks.iter().filter(|task| task.is_starting());
         names.tasks = starting.map(|task| (task.name.clone(), on(network, task))).collect();
     }

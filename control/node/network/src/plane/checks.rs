@@ -2,6 +2,7 @@
 use super::{DesiredState, Plane, PlanePaths};
 use crate::{
     checks::{KnownResults, checked, unserved},
+    groups::Pool,
     tables::addresses,
 };
 use anyhow::Result;
@@ -150,13 +151,12 @@ impl Plane {
     /// The problems with the checks of the services that this node balances.
     pub fn check_problems(&self) -> Vec<CheckProblem> {
         let desired = self.desired.lock();
-        let all =
-            checked(&desired.table).flat_map(|service| desired.checks.known.problems(service));
+        let all = desired.checks.known.problems(&desired.table).into_iter();
         all.take(NodeHealth::MAX_ENTRIES).collect()
     }
 
     /// Resets the TCP connections to these ports of a local task, and returns their number. Those
-    /// from its own service stay open, because they carry the replication.
+    /// from its own service or group stay open, because they carry the replication.
     #[boxed]
     pub async fn close_clients(&self, service: &str, task: &str, ports: &[u16]) -> Result<usize> {
         let Some(netns) = self.netns_of(task) else { return Ok(0) };
@@ -174,7 +174,9 @@ impl Plane {
 
     fn member_addresses(&self, service: &str) -> BTreeSet<IpAddr> {
         let table = Arc::clone(&self.desired.lock().table);
-        let tasks = table.services.get(service).into_iter().flat_map(|service| &service.tasks);
+        let pools = Pool::all(&table);
+        let own = pools.iter().filter(|pool| pool.members.iter().any(|it| it.id == service));
+        let tasks = own.flat_map(Pool::tasks);
         tasks.flat_map(|task| &task.networks).flat_map(addresses).collect()
     }
 

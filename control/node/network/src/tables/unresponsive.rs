@@ -1,5 +1,6 @@
 //! Leaves tasks on nodes that do not answer out of the tables. Pure.
 use super::{Endpoints, NodeLinks, addresses, serves};
+use crate::groups::pooled_with;
 use shoal_model::{NodeTable, TableList, TablePeer, TableService, TableTask};
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -12,13 +13,15 @@ pub(crate) fn without_unresponsive(
     local: &Endpoints,
 ) -> NodeTable {
     let nodes = node_ids(&table.peers, unresponsive);
+    let answers = |task: &TableTask| !nodes.contains(task.node_id.as_str());
+    let is_usable = |task: &TableTask| answers(task) && serves(task, node, local);
+    let pooled = pooled_with(&table, is_usable);
     for service in table.services.iter_mut() {
-        let answers = |task: &TableTask| !nodes.contains(task.node_id.as_str());
         // The task of a node that is down looks like a starting one.
         if service.tasks.iter().any(|task| task.is_starting() && !answers(task)) {
             service.options.stack_networks.clear();
         }
-        if service.tasks.iter().any(|task| answers(task) && serves(task, node, local)) {
+        if pooled.contains(&service.id) || service.tasks.iter().any(is_usable) {
             service.tasks.iter_mut().for_each(|task| task.serving &= answers(task));
         }
     }
@@ -36,6 +39,7 @@ pub(crate) fn lost_addresses(
     if nodes.is_empty() {
         return BTreeSet::new();
     }
+    let has_backends = has_backends_in(table);
     let tasks = table.services.iter().filter(|s| has_backends(s)).flat_map(|s| &s.tasks);
     let lost = tasks.filter(|task| is_lost(task, &nodes));
     lost.flat_map(|task| &task.networks).flat_map(addresses).collect()
@@ -45,14 +49,17 @@ pub(crate) fn lost_addresses(
 /// lists them for a day, and each datagram of a UDP sender would keep its flow to such a task.
 pub(crate) fn without_lost(mut table: NodeTable, unresponsive: &BTreeSet<String>) -> NodeTable {
     let nodes = node_ids(&table.peers, unresponsive);
+    let has_backends = has_backends_in(&table);
     for service in table.services.iter_mut().filter(|service| has_backends(service)) {
         service.tasks.retain(|task| !is_lost(task, &nodes));
     }
     table
 }
 
-fn has_backends(service: &TableService) -> bool {
-    service.tasks.iter().any(|task| task.serving)
+/// Returns a test of whether a service or its group has a serving task.
+fn has_backends_in(table: &NodeTable) -> impl Fn(&TableService) -> bool + use<> {
+    let pooled = pooled_with(table, |task| task.serving);
+    move |service| pooled.contains(&service.id) || service.tasks.iter().any(|task| task.serving)
 }
 
 fn is_lost(task: &TableTask, unresponsive: &BTreeSet<&str>) -> bool {

@@ -2,16 +2,17 @@
 use super::{Verdict, check};
 use crate::error::invalid;
 use shoal_decisions::network_of;
-use shoal_labels::{CHECK, SECOND_NAME, TRANSPORT, WAIT};
+use shoal_labels::{
+    CANARY_OF, CHECK, GROUP, HTTP_PORTS, PREFER, SCALE_MIN, SECOND_NAME, TRANSPORT, WAIT,
+};
 use shoal_model::{
-    NodeNetwork, ServiceOptions, State, Transport, attachments, docker, option_labels, some_of,
-    uses_routing_mesh, uses_vip,
+    NodeNetwork, ServiceOptions, State, Transport, attachments, checks::MAX_MEMBERS, docker,
+    option_labels, some_of, uses_routing_mesh, uses_vip,
 };
 
 /// `id` is the service's, if it exists.
 pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -> Verdict {
-    let options =
-        ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()));
+    let options = options_of(spec);
     if options.is_checked {
         needs_balancer(state, spec, CHECK)?;
         needs_version(state, id, CHECK)?;
@@ -26,7 +27,52 @@ pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceS
             ),
         )?;
     }
-    options.second_name().map_or(Ok(()), |name| second_name(state, spec, name))
+    if let Some(name) = options.group() {
+        added_name(state, spec, GROUP, name)?;
+        group(state, id, spec, &options)?;
+    }
+    options.second_name().map_or(Ok(()), |name| added_name(state, spec, SECOND_NAME, name))
+}
+
+fn options_of(spec: &docker::ServiceSpec) -> ServiceOptions {
+    ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()))
+}
+
+fn label<'a>(spec: &'a docker::ServiceSpec, name: &str) -> Option<&'a str> {
+    Some(spec.labels.as_ref()?.get(name)?.trim())
+}
+
+fn group(
+    state: &State,
+    id: Option<&str>,
+    spec: &docker::ServiceSpec,
+    options: &ServiceOptions,
+) -> Verdict {
+    // These consider only the tasks of one service.
+    let conflicts = [
+        (HTTP_PORTS, label(spec, HTTP_PORTS).is_some()),
+        (CANARY_OF, options.canary.is_some()),
+        (PREFER, options.near_limit.is_some()),
+        (TRANSPORT, options.transport == Transport::Direct),
+        (SCALE_MIN, options.wakes),
+    ];
+    for (other, is_set) in conflicts {
+        let value = label(spec, other).unwrap_or_default();
+        check(!is_set, format_args!("label {GROUP} cannot be combined with {other}={value}"))?;
+    }
+    check(
+        options.second_name().map(str::to_ascii_lowercase).as_deref() != options.group(),
+        format_args!("labels {GROUP} and {SECOND_NAME} need different names"),
+    )?;
+    let others = state.services.values().filter(|service| Some(service.id.as_str()) != id);
+    let grouped = others.filter(|service| label(&service.spec, GROUP).is_some());
+    let members = grouped
+        .map(|service| options_of(&service.spec))
+        .filter(|other| other.stack == options.stack && other.group() == options.group());
+    check(
+        members.count() < MAX_MEMBERS,
+        format_args!("label {GROUP}: a group can have at most {MAX_MEMBERS} services"),
+    )
 }
 
 fn needs_balancer(state: &State, spec: &docker::ServiceSpec, label: &str) -> Verdict {
@@ -63,14 +109,15 @@ fn needs_version(state: &State, id: Option<&str>, label: &str) -> Verdict {
 }
 
 /// A name with both VIPs would send writes to replicas.
-fn second_name(state: &State, spec: &docker::ServiceSpec, name: &str) -> Verdict {
+fn added_name(state: &State, spec: &docker::ServiceSpec, label: &str, name: &str) -> Verdict {
     let networks = attachments(spec);
-    check(!networks.is_empty(), format_args!("label {SECOND_NAME} needs an overlay network"))?;
+    check(!networks.is_empty(), format_args!("label {label} needs an overlay network"))?;
     let aliases = networks.iter().flat_map(|network| network.aliases.iter().flatten());
     let is_own = aliases.chain(&spec.name).any(|own| own.eq_ignore_ascii_case(name));
+    let mut full_names = options_of(spec).candidates(name);
     check(
-        !is_own && state.service_with_dns_name(name).is_none(),
-        format_args!("label {SECOND_NAME}: {name} is already the name of a service"),
+        !is_own && full_names.all(|full| state.service_with_dns_name(&full).is_none()),
+        format_args!("label {label}: {name} is already the name of a service"),
     )
 }
 
@@ -99,6 +146,16 @@ mod tests {
         assert!(refusal(&state, &labels, "host", "vip").contains("needs an overlay"));
         let labels = json!({CHECK: "tcp:1", SECOND_NAME: "DB", "shoal.lb.second-check": "tcp:2"});
         assert!(refusal(&state, &labels, "app", "vip").contains("already the name"));
+    }
+
+    #[test]
+    fn a_group_is_rejected_with_labels_that_would_ignore_it() {
+        let refusal = |labels| refusal(&State::default(), &labels, "app", "vip");
+        assert_eq!(refusal(json!({CHECK: "tcp:1", GROUP: "pg"})), "");
+        assert!(refusal(json!({CHECK: "tcp:1", GROUP: "db"})).contains("already the name"));
+        for (other, value) in [(HTTP_PORTS, "80"), (PREFER, "near"), (SCALE_MIN, "0")] {
+            assert!(refusal(json!({CHECK: "tcp:1", GROUP: "pg", other: value})).contains(other));
+        }
     }
 
     #[tokio::test]

@@ -1,0 +1,87 @@
+use super::*;
+use crate::tables::{lost_addresses, without_unresponsive};
+
+/// The database with a service for each task. Only `web`, which has task `a`, publishes a port.
+fn members() -> NodeTable {
+    let mut table = database();
+    let first = &mut table.services[0];
+    first.options.checks.as_mut().unwrap().group = Some("db".into());
+    let mut second = first.clone();
+    second.tasks = first.tasks.split_off(1);
+    second.id = "t".into();
+    second.name = "other".into();
+    second.ports.clear();
+    second.vips.truncate(1);
+    second.vips[0].v4 = [10, 0, 1, 4].into();
+    second.options.second_vips[0].v4 = [10, 0, 1, 5].into();
+    table.services.extend([second]);
+    table
+}
+
+fn local() -> Endpoints {
+    Endpoints::from([("a".into(), attached_endpoint())])
+}
+
+/// The tasks behind each IPv4 address of a name.
+fn reached(table: &NodeTable, name: &str) -> Vec<String> {
+    let lb = lb_table(table, &node(), &local());
+    contents(&lb, &Contents::default()).unwrap();
+    let names = name_table(table);
+    let addresses = names.find(&["app".into()], name).unwrap().0;
+    let vips = lb.vips.into_iter().chain(lb.second_vips);
+    vips.filter(|vip| addresses.contains(&vip.address)).map(|vip| backends(&[vip])).collect()
+}
+
+#[test]
+fn all_addresses_and_ports_of_a_group_lead_to_its_primary_and_a_replica_is_no_problem() {
+    let known = known(REPLICA, PRIMARY);
+    let table = known.applied_to(&members());
+    assert_eq!(reached(&table, "db"), ["b", "b"]);
+    assert_eq!(reached(&table, "read"), ["a", "a"]);
+    assert_eq!(*lb_table(&table, &node(), &local()).ports[0].tasks, [12]);
+    assert_eq!(known.problems(&table), []);
+    assert!(unserved(&table).is_empty());
+}
+
+#[test]
+fn a_members_own_name_leads_to_its_withdrawn_task() {
+    let names = name_table(&known(REPLICA, PRIMARY).applied_to(&members()));
+    assert_eq!(names.find(&["app".into()], "web").unwrap().0, [IpAddr::from([10, 0, 1, 11])]);
+}
+
+#[test]
+fn another_members_port_does_not_bypass_a_policy() {
+    let restrictions: [fn(&mut ServiceOptions); 2] = [
+        |options| options.allow_from = Some(vec!["web".into()]),
+        |options| options.clients.allow = Some(Vec::new()),
+    ];
+    for restrict in restrictions {
+        let mut table = known(REPLICA, PRIMARY).applied_to(&members());
+        restrict(&mut table.services[1].options);
+        assert!(lb_table(&table, &node(), &local()).ports[0].tasks.is_empty());
+    }
+}
+
+#[test]
+fn two_members_cannot_both_be_the_primary() {
+    let known = known(PRIMARY, PRIMARY);
+    assert_eq!(reached(&known.applied_to(&members()), "db"), ["", ""]);
+    assert_eq!(known.problems(&members())[0].fault, Fault::SeveralPrimaries);
+}
+
+#[test]
+fn a_service_of_another_stack_does_not_join_a_group() {
+    let mut table = members();
+    table.services[1].options.stack = Some("foreign".into());
+    assert_eq!(reached(&known(PRIMARY, PRIMARY).applied_to(&table), "db"), ["a", "b"]);
+}
+
+#[test]
+fn clients_leave_a_dead_member_although_its_service_has_no_other_task() {
+    let mut table = known(PRIMARY, REPLICA).applied_to(&members());
+    let silent = BTreeSet::from([table.peers[0].public_key.clone()]);
+    let corrected = without_unresponsive(table.clone(), &silent, &node(), &local());
+    assert_eq!(reached(&corrected, "read"), ["", ""]);
+    table.services[1].tasks[0].serving = false;
+    assert!(lost_addresses(&table, &silent).contains(&IpAddr::from([10, 0, 1, 12])));
+}
