@@ -2,7 +2,7 @@
 //!
 //! Every VIP and published port of a member leads to the ready tasks of the whole group. So the
 //! group's name can resolve to all of its VIPs, and no DNS answer changes with the primary.
-use crate::services::admits_outside;
+use crate::{checks::checked, services::admits_outside};
 use shoal_lb::{BackendEntry, LbTable, VipEntry};
 use shoal_model::{ClientPolicy, NodeTable, TableService, TableTask};
 use std::{
@@ -32,15 +32,9 @@ pub(crate) struct Pool<'a> {
 impl<'a> Pool<'a> {
     /// The pools of all services with a readiness check.
     pub(crate) fn all(table: &'a NodeTable) -> Vec<Pool<'a>> {
-        let mut alone = Vec::new();
-        let mut groups = BTreeMap::<GroupId<'_>, Pool<'_>>::new();
-        for service in crate::checks::checked(table) {
-            match GroupId::of(service) {
-                Some(group) => groups.entry(group).or_default().members.push(service),
-                None => alone.push(Pool { members: vec![service] }),
-            }
-        }
-        alone.into_iter().chain(groups.into_values()).collect()
+        let alone = checked(table).filter(|service| service.options.group().is_none());
+        let alone = alone.map(|service| Pool { members: vec![service] });
+        alone.chain(groups(table).into_values()).collect()
     }
 
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &'a TableTask> {
@@ -51,6 +45,16 @@ impl<'a> Pool<'a> {
     pub(crate) fn is_single(&self) -> bool {
         self.members.iter().flat_map(|service| &service.options.checks).any(|it| it.is_single)
     }
+}
+
+pub(crate) fn groups(table: &NodeTable) -> BTreeMap<GroupId<'_>, Pool<'_>> {
+    let mut groups = BTreeMap::<GroupId<'_>, Pool<'_>>::new();
+    for service in &table.services {
+        if let Some(group) = GroupId::of(service) {
+            groups.entry(group).or_default().members.push(service);
+        }
+    }
+    groups
 }
 
 /// IDs of the checked services whose pool has such a task.
@@ -71,7 +75,7 @@ pub(crate) fn share_backends(
 ) {
     // Each service has its own network in place of this one.
     let ingress = table.networks.iter().find(|network| network.ingress).map(|it| &it.id);
-    for pool in Pool::all(table).iter().filter(|pool| pool.members.len() > 1) {
+    for pool in groups(table).values() {
         let members = BTreeMap::from_iter(pool.members.iter().map(|it| (it.id.as_str(), *it)));
         let member = |vip: &VipEntry| {
             members.get(vip.service.as_str()).filter(|_| Some(&vip.network) != ingress)

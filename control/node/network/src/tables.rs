@@ -29,7 +29,7 @@ pub(crate) use unresponsive::{lost_addresses, without_lost, without_unresponsive
 use crate::{ContainerLink, NetworkDefinition, PortBinding};
 use crate::{
     direct::direct,
-    groups::share_backends,
+    groups::{GroupId, Pool, groups, share_backends},
     names::{add_scopes, name_table, public_ports, publish},
     nearness::{Nearness, near_for_connections, preferred_for_connections},
     own_networks::subnets,
@@ -567,8 +567,11 @@ pub(crate) fn public_zone(
     let mut zone = PublicZone::default();
     let peers: BTreeMap<&str, IpAddr> =
         table.peers.iter().map(|peer| (peer.node_id.as_str(), peer.endpoint.ip())).collect();
+    let groups = groups(table);
     for service in table.services.iter().filter(|service| public_ports(service).next().is_some()) {
-        let serving = service.tasks.iter().filter(|task| serves(task, node, local));
+        let group = GroupId::of(service).and_then(|group| groups.get(&group));
+        let tasks = group.into_iter().flat_map(Pool::tasks).chain(&service.tasks);
+        let serving = tasks.filter(|task| serves(task, node, local));
         let nodes = serving.filter_map(|task| match task.node_id == node.node_id {
             true => own,
             false => peers.get(task.node_id.as_str()).copied(),

@@ -1,5 +1,5 @@
 use super::*;
-use crate::tables::{lost_addresses, without_unresponsive};
+use crate::tables::{lost_addresses, public_zone, without_unresponsive};
 
 /// The database with a service for each task. Only `web`, which has task `a`, publishes a port.
 fn members() -> NodeTable {
@@ -60,6 +60,15 @@ fn another_members_port_does_not_bypass_a_policy() {
         restrict(&mut table.services[1].options);
         assert!(lb_table(&table, &node(), &local()).ports[0].tasks.is_empty());
     }
+}
+
+#[test]
+fn the_public_name_of_a_members_port_leads_to_the_primarys_node() {
+    let zone = |mut table: NodeTable| {
+        table.services[0].options.networks = vec!["app".into()];
+        public_zone(&known(REPLICA, PRIMARY).applied_to(&table), &node(), None, &local())
+    };
+    assert_eq!(zone(members()), zone(database()));
 }
 
 #[test]
