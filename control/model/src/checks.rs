@@ -116,6 +116,9 @@ pub struct Admission {
 pub struct CheckProblem {
     /// ID of the service.
     pub service: String,
+    /// Its name, for the node's own status. The leader does not need it.
+    #[serde(skip)]
+    pub name: String,
     /// One of the faults of readiness checks.
     pub fault: crate::Fault,
     /// The first few tasks concerned, by ID.

@@ -27,6 +27,39 @@ pub(super) fn findings(
     found.into_values().chain(ignored(state, wanted)).collect()
 }
 
+/// A problem in a node's own status, which is all that an operator has without a leader.
+pub(super) fn on_own_node(problem: &CheckProblem) -> Option<Finding> {
+    let object = format!("service {}", problem.name);
+    let found = |severity, what: &str, remedy: &str| {
+        Some(finding(severity, problem.fault, &object, what.to_owned(), remedy))
+    };
+    match problem.fault {
+        Fault::NoTaskReady => found(
+            Severity::Critical,
+            "no task is known to pass the readiness check, so this node sends it no traffic",
+            "read the logs of its containers",
+        ),
+        Fault::SeveralPrimaries => found(
+            Severity::Critical,
+            "several tasks claim to be the primary, so none gets new connections",
+            "demote or stop all of them but one",
+        ),
+        Fault::CheckUnstable => found(
+            Severity::Warning,
+            "a readiness check hangs or flaps, so its task is withdrawn",
+            "read the logs of its containers",
+        ),
+        Fault::CheckUnreachable => found(
+            Severity::Warning,
+            "this node gets no readiness results for some tasks, and may send traffic to one that \
+             is no longer ready",
+            "let this node connect to the control port of their nodes; a node behind NAT can be \
+             reached only while the cluster has a leader",
+        ),
+        _ => None,
+    }
+}
+
 fn ready_node<'a>(state: &'a State, id: &str) -> Option<&'a Node> {
     state.nodes.get(id).filter(|node| node.status.state == NodeState::Ready)
 }
@@ -132,7 +165,12 @@ mod tests {
         let mut world = world(true);
         let task = world.running("db")[0].clone();
         let tasks = [(task.id, CheckResult::Status { code: 503 })].into();
-        let problem = CheckProblem { service: task.service_id, fault: Fault::NoTaskReady, tasks };
+        let problem = CheckProblem {
+            service: task.service_id,
+            name: String::new(),
+            fault: Fault::NoTaskReady,
+            tasks,
+        };
         let health = Arc::new(NodeHealth { checks: vec![problem], ..NodeHealth::default() });
         let reports = ["a", "b"].map(|node| (node.to_owned(), Arc::clone(&health))).into();
         let [found] = findings(&world.state, &reports, |_| true).try_into().unwrap();

@@ -154,6 +154,7 @@ fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {
     }
     if let Some(health) = node.health {
         found.extend(reports::of_node(name, health, now));
+        found.extend(health.checks.iter().filter_map(super::checks::on_own_node));
         found.extend(
             health.frozen.iter().map(|one| super::unanswering::frozen_container(name, one)),
         );

@@ -83,7 +83,12 @@ impl KnownResults {
             let tasks = running().filter_map(|task| Some((task.id.clone(), result_of(task)?)));
             let tasks = BTreeMap::from_iter(tasks.take(MAX_NAMED_TASKS));
             if !tasks.is_empty() {
-                problems.push(CheckProblem { service: service.id.clone(), fault, tasks });
+                problems.push(CheckProblem {
+                    service: service.id.clone(),
+                    name: service.name.clone(),
+                    fault,
+                    tasks,
+                });
             }
         };
         if passing.is_empty() {

@@ -1,4 +1,5 @@
 use super::*;
+use shoal_model::checks::CheckProblem;
 
 fn own(membership: OwnMembership, session_error: &'static str) -> OwnNode<'static> {
     OwnNode {
@@ -31,6 +32,19 @@ fn a_node_that_cannot_ask_a_manager_explains_why() {
     }
     let failed = OwnNode { manager_error: "disk full", ..own(OwnMembership::Member, "") };
     assert_eq!(status(&failed), [(Severity::Critical, Fault::ManagerFailed)]);
+}
+
+#[test]
+fn problems_with_readiness_checks_are_reported_without_a_leader() {
+    use Fault::{CheckUnreachable, CheckUnstable, NoTaskReady, SeveralPrimaries};
+    for fault in [NoTaskReady, SeveralPrimaries, CheckUnstable, CheckUnreachable] {
+        let problem =
+            CheckProblem { service: "id".into(), name: "db".into(), fault, tasks: [].into() };
+        let health = NodeHealth { checks: vec![problem], ..NodeHealth::default() };
+        let node = OwnNode { health: Some(&health), ..own(OwnMembership::Member, "refused") };
+        let findings = node_status(&node, Timestamp(9)).findings;
+        assert!(findings.iter().any(|it| it.fault == fault && it.object == "service db"));
+    }
 }
 
 #[test]
