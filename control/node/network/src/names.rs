@@ -55,6 +55,14 @@ pub(crate) fn public_ports(
     service.ports.iter().chain(bound.flat_map(|bound| &bound.ports))
 }
 
+/// Whether an address means nothing outside its own site.
+pub(crate) fn is_private(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(v4) => v4.is_private() || v4.is_link_local(),
+        IpAddr::V6(v6) => v6.is_unique_local() || v6.is_unicast_link_local(),
+    }
+}
+
 /// Adds a service with published ports to the names for clients outside, on all its networks.
 /// `nodes` are addresses of the nodes where its tasks serve.
 pub(crate) fn publish(zone: &mut PublicZone, service: &TableService, nodes: &[IpAddr]) {

@@ -30,7 +30,7 @@ use crate::{ContainerLink, NetworkDefinition, PortBinding};
 use crate::{
     direct::direct,
     groups::{GroupId, Pool, groups, share_backends},
-    names::{add_scopes, name_table, public_ports, publish},
+    names::{add_scopes, is_private, name_table, public_ports, publish},
     nearness::{Nearness, near_for_connections, preferred_for_connections},
     own_networks::subnets,
     ports::on_node,
@@ -576,6 +576,10 @@ pub(crate) fn public_zone(
             true => own,
             false => peers.get(task.node_id.as_str()).copied(),
         });
+        // The clients of a public node cannot reach a worker behind NAT, but the routing mesh can.
+        let entrance = own.filter(|own| !is_private(*own) && service.options.bound.is_empty());
+        let nodes =
+            nodes.map(|address| entrance.filter(|_| is_private(address)).unwrap_or(address));
         let nodes: BTreeSet<IpAddr> = nodes.collect();
         publish(&mut zone, service, &Vec::from_iter(nodes));
     }

@@ -2,7 +2,10 @@
 mod stalls;
 
 use super::Plane;
-use crate::inspect::{Names, Sockets};
+use crate::{
+    inspect::{Names, Sockets},
+    names::is_private,
+};
 use anyhow::Result;
 use shoal_common::boxed;
 use shoal_lb::{CallCounter, ConnectionCounts};
@@ -12,7 +15,7 @@ use shoal_net::{LookupCounts, ServiceLookups};
 use stalls::Stalls;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     path::PathBuf,
     sync::Arc,
 };
@@ -163,12 +166,14 @@ fn target(names: &Names, destination: SocketAddr) -> Option<CallTarget> {
     if let Some(name) = names.end(destination).service {
         return Some(CallTarget::Service { name, port });
     }
-    let is_private = match address {
-        _ if address.is_loopback() => return None,
-        IpAddr::V4(v4) => v4.is_private() || v4.is_link_local(),
-        IpAddr::V6(v6) => v6.is_unique_local() || v6.is_unicast_link_local(),
-    };
-    Some(if is_private { CallTarget::Address(destination) } else { CallTarget::Internet { port } })
+    if address.is_loopback() {
+        return None;
+    }
+    Some(if is_private(address) {
+        CallTarget::Address(destination)
+    } else {
+        CallTarget::Internet { port }
+    })
 }
 
 /// A resolver's error says nothing about a release. But many resolvers respond with an error to any

@@ -147,6 +147,12 @@ fn clients_outside_find_the_nodes_where_tasks_serve() {
     assert_eq!(zone(&[0, 1]), expected(&[one, two]));
     assert_eq!(zone(&[1]), expected(&[two]));
     assert_eq!(zone(&[]), expected(&[]));
+
+    let [at_home, neighbour] = [10, 11].map(|host| IpAddr::from([192, 168, 1, host]));
+    table.peers[0].endpoint.set_ip(at_home);
+    let served_by = |own| public_zone(&table, &node(), Some(own), &Endpoints::new());
+    assert_eq!(served_by(one), expected(&[one]));
+    assert_eq!(served_by(neighbour), expected(&[at_home]));
 }
 
 #[test]
