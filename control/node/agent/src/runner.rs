@@ -11,6 +11,7 @@
 //! The runner is cancelled when the daemon ends. Its container keeps running, and the next daemon's
 //! runner adopts it.
 mod anonymous;
+mod ending;
 mod host_paths;
 mod project_files;
 mod resolvers;
@@ -27,19 +28,17 @@ use crate::{
     container::{NodeContext, container_spec, node_network_of, task_of},
     failure::Failure,
     files::{Payloads, needs_files},
-    grants, handshakes,
+    grants,
     images::Images,
     inventory::describe_volumes,
     owner_watch::OwnerWatch,
     reports::Reports,
-    requests,
     starts::{Start, Starts},
 };
 use shoal_common::{short_id, shortened};
 use shoal_container_spec::expand_log_tag;
 use shoal_containers::{
-    ContainerInfo, ContainerState, ExitStatus, HOST_NETNS, Health, HealthStatus, Runtime,
-    RuntimeError, new_id,
+    ContainerInfo, ContainerState, ExitStatus, HOST_NETNS, Health, HealthStatus, Runtime, new_id,
 };
 use shoal_model::{
     AssignedTask, ContainerStatus, Content, FailureCause, NODE_RESTARTED, NodeAssignment,
@@ -52,24 +51,11 @@ use std::{
     sync::Arc,
     time::{Duration, SystemTime},
 };
-use tokio::{
-    sync::watch,
-    time::{sleep, timeout},
-};
+use tokio::{sync::watch, time::timeout};
 
-/// How long a stopping task waits until all nodes have confirmed that they send it no new
-/// connections. A node that has failed is marked as down after 3 s, and then no confirmation is
-/// needed. The other 2 s are for slow nodes.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Round trips that are added: for the table, the confirmation and the permission, each of which
-/// may be lost once.
-const DRAIN_ROUND_TRIPS: u32 = 8;
 /// How long a task waits for its stop order if one of its secrets or configs is gone. Both changes
 /// are in one assignment, but this node applies them one after the other.
 const STOP_ORDER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the veth pair of an ended container stays. In this time the container's kernel refuses
-/// connections, so that its peers need not wait for a timeout.
-const VETH_LINGER: Duration = Duration::from_secs(3);
 
 /// What the assignment requires for a task.
 #[derive(Clone, PartialEq, Debug)]
@@ -164,38 +150,6 @@ impl RunnerContext {
             released.retain(|task| assigned.contains(task.as_str()));
             false // no task waits for a removal
         });
-    }
-
-    /// Waits until no node sends new connections to a task, at most [`DRAIN_TIMEOUT`], and then
-    /// until its pending TCP handshakes and the HTTP proxies' requests are complete. The first wait ends early if the container
-    /// ends or the task is no longer assigned.
-    async fn drain(&self, task: &str, orders: &mut watch::Receiver<Order>, container: &str) {
-        let mut released = self.released.subscribe();
-        let all_drained = async {
-            tokio::select! {
-                _ = released.wait_for(|all| all.contains(task)) => {}
-                _ = orders.wait_for(|order| *order == Order::Remove) => {}
-                _ = self.runtime.wait(container) => {}
-            }
-        };
-        let round_trip = self.plane.longest_round_trip();
-        if timeout(DRAIN_TIMEOUT + round_trip * DRAIN_ROUND_TRIPS, all_drained).await.is_err() {
-            tracing::warn!(
-                task,
-                "stopping a task before all nodes confirmed that they send it no new connections"
-            );
-        }
-        if let Some(pid) = self.runtime.inspect(container).ok().and_then(|c| c.pid) {
-            handshakes::wait_until_complete(pid, round_trip).await;
-            let limit = match &*orders.borrow() {
-                Order::Assigned(assigned) => requests::limit(&assigned.service_labels),
-                Order::Remove => requests::DEFAULT_LIMIT,
-            };
-            let of_routes =
-                requests::wait_until_answered(pid, || self.plane.proxy_addresses(), limit);
-            let of_services = crate::callers::wait_until_answered(self, task, limit);
-            tokio::join!(of_routes, of_services);
-        }
     }
 
     /// The id of a task's container, found by its label.
@@ -499,74 +453,6 @@ impl RunnerContext {
         check_stop(orders)
     }
 
-    async fn end_task(
-        &self,
-        task: &str,
-        stop: Stop,
-        orders: &mut watch::Receiver<Order>,
-        container: Option<&str>,
-    ) {
-        let (state, message, failure) = match stop {
-            Stop::AlreadyEnded => return self.plane.detach(task).await,
-            Stop::Requested => {
-                if let Some(id) = container.filter(|id| self.runs(id)) {
-                    tracing::debug!(task, "draining a task");
-                    self.drain(task, orders, id).await;
-                    tracing::debug!(task, "drained a task");
-                }
-                self.stop(container).await;
-                (TaskState::Shutdown, "shutdown", None)
-            }
-            Stop::Unhealthy => {
-                self.plane.retire(task);
-                self.plane.forget_check_results(task);
-                // The state is reported before the container is stopped, which may take the whole
-                // grace period. So other nodes remove the task from their tables at once.
-                if let Some(id) = container {
-                    let mark_unhealthy =
-                        |c: ContainerStatus| ContainerStatus { unhealthy: true, ..c };
-                    let status = self.status_of(task, id).await.map(mark_unhealthy);
-                    let running =
-                        self.reports.get(task).is_some_and(|s| s.state == TaskState::Running);
-                    if running {
-                        self.report(task, TaskState::Running, "unhealthy", None, status);
-                    }
-                }
-                self.stop(container).await;
-                let code = match container.and_then(|id| self.runtime.inspect(id).ok()) {
-                    Some(ContainerInfo { state: ContainerState::Exited(exit), .. }) => exit.code,
-                    _ => 0,
-                };
-                (TaskState::Failed, "started", Some(Failure::unhealthy(code)))
-            }
-            Stop::NetworkLost => {
-                self.stop(container).await;
-                (TaskState::Shutdown, "stopped with the task whose network it shared", None)
-            }
-            Stop::Complete => (TaskState::Complete, "finished", None),
-            Stop::Rejected(failure) => (TaskState::Rejected, "preparing", Some(failure)),
-            Stop::Failed(failure) => (TaskState::Failed, "started", Some(failure)),
-        };
-        self.plane.retire(task);
-        self.plane.forget_check_results(task);
-        self.cut_off_sharers(task).await;
-        let status = match container {
-            Some(id) => self.status_of(task, id).await,
-            None => None,
-        };
-        self.report(task, state, message, failure, status);
-        // If the report is lost in a crash, the task would count as failed, and a job be repeated.
-        if state == TaskState::Complete
-            && let Err(error) = self.starts.set(task, Some(Start::Complete)).await
-        {
-            tracing::warn!(task, %error, "cannot record that a task is complete");
-        }
-        if self.plane.netns_of(task).is_some() {
-            sleep(VETH_LINGER).await;
-        }
-        self.plane.detach(task).await;
-    }
-
     fn runs(&self, container: &str) -> bool {
         self.runtime.inspect(container).is_ok_and(|c| c.state == ContainerState::Running)
     }
@@ -576,36 +462,6 @@ impl RunnerContext {
         match self.runtime.inspect(container).ok()?.state {
             ContainerState::Exited(exit) if exit.error.is_none() => Some(exit),
             _ => None,
-        }
-    }
-
-    /// Sends the stop signal, and SIGKILL after the grace period.
-    async fn stop(&self, container: Option<&str>) {
-        let Some(id) = container.filter(|id| self.runs(id)) else { return };
-        self.stop_sharers(id).await;
-        if let Err(error) = self.runtime.stop(id, None).await {
-            tracing::error!(container = id, %error, "cannot stop a container");
-        }
-    }
-
-    /// Removes the container and the network of a task. No node's table contains a task that is no
-    /// longer assigned.
-    async fn remove(&self, task: &str, container: Option<&str>) {
-        self.stop(container).await;
-        self.plane.detach(task).await;
-        self.remove_container(container).await;
-        self.owner_watch.remove(task);
-        self.reports.forget(task);
-    }
-
-    async fn remove_container(&self, container: Option<&str>) {
-        let Some(id) = container else { return };
-        match self.runtime.remove_with_volumes(id, true).await {
-            // A client may have removed it.
-            Ok(()) | Err(RuntimeError::NotFound { .. }) => {}
-            Err(error) => {
-                tracing::error!(container = id, %error, "cannot remove a container");
-            }
         }
     }
 
