@@ -64,7 +64,7 @@ pub enum LbCommand {
     Trace {
         /// Client: a task, service or address, with an optional :PORT
         from: String,
-        /// Destination: a service, task or address, with :PORT
+        /// Destination: a service, task, DNS name or address, with :PORT
         to: String,
         /// Protocol: tcp, udp or icmp
         #[arg(long, default_value_t = TraceProtocol::Tcp)]
