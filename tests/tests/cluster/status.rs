@@ -212,10 +212,11 @@ fn a_closed_port_and_a_link_with_a_smaller_mtu_are_named() {
         wait_for("healthy paths", patiently(), || asked.shoal(&["overlay", "check", "--all"])?.ok())
     };
     well().unwrap();
-    // The node's datagrams to the others' overlay port are dropped.
+    // The node's datagrams to the others' overlay port are dropped. If only IPv4 were blocked, the
+    // overlay would move to IPv6.
     let rule = |action: &str| {
-        let rule = ["ip", "rule", action, "ipproto", "udp", "dport", "51820", "blackhole"];
-        faulty.run(&rule)?.ok()
+        let rule = format!("rule {action} ipproto udp dport 51820 blackhole");
+        faulty.shell(&format!("ip -6 {rule} && ip -4 {rule}"))?.ok()
     };
     rule("add").unwrap();
     let blocked = named(asked, &["--probe"], "port-blocked", &object);
