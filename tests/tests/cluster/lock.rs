@@ -22,7 +22,7 @@ use std::{
 const UNKNOWN_KEY: &str = "SWMKEY-1-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 /// Logged by a manager after it has applied a new key.
-const TAKEN: &str = "the manager's lock has changed";
+const TAKEN: &str = "the manager's lock has changed locked=true";
 
 /// The API's response to a wrong key, in Docker's wording.
 const REFUSED: &str = "swarm could not be unlocked: invalid key provided";
@@ -38,6 +38,10 @@ impl<'a> Keys<'a> {
     /// Turns on auto-lock.
     fn begin(cluster: &'a Cluster) -> Self {
         let keys = Self { cluster, all: Mutex::default(), stop: AtomicBool::new(false) };
+        // The managers may still be applying the previous test's changes.
+        for index in 0..MANAGERS {
+            wait_until_unsealed(cluster.node(index)).unwrap();
+        }
         let before: Vec<usize> = (0..MANAGERS).map(|index| taken(cluster.node(index))).collect();
         let update = ["swarm", "update", "--autolock=true"];
         let printed = cluster.node(0).docker(&update).unwrap().ok().unwrap();
@@ -213,6 +217,13 @@ fn sealed(node: &Node) -> anyhow::Result<(bool, bool)> {
     Ok((store["locked"].as_bool().context("no word of a lock")?, !key.contains("PRIVATE KEY")))
 }
 
+fn wait_until_unsealed(node: &Node) -> anyhow::Result<()> {
+    wait_for("nothing to be sealed", patiently(), || {
+        ensure!(sealed(node)? == (false, false), "{} is sealed", node.name());
+        Ok(())
+    })
+}
+
 #[test]
 fn a_manager_that_was_down_during_rotations_takes_the_key_it_was_told_last_and_no_other() {
     let cluster = cluster();
@@ -327,10 +338,7 @@ fn managers_killed_in_the_middle_of_rotations_open_with_a_key_of_that_time_and_w
         for index in 0..MANAGERS {
             back(&cluster, index)?;
             let node = cluster.node(index);
-            wait_for("nothing to be sealed", patiently(), || {
-                ensure!(sealed(node)? == (false, false), "{} is sealed", node.name());
-                Ok(())
-            })?;
+            wait_until_unsealed(node)?;
             node.kill_daemon()?;
             node.start_daemon()?;
             let state = state(node)?;
