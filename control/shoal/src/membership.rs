@@ -6,6 +6,7 @@
 //! that applies the role and certificate that the cluster requires ([`crate::role`]). One task
 //! follows the host's address ([`following`]).
 
+mod autolock;
 mod balancing;
 mod bans;
 mod diagnosis;

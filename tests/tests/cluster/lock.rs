@@ -373,6 +373,19 @@ fn a_manager_that_has_restarted_is_unlocked_as_the_status_of_the_others_advises(
 }
 
 #[test]
+fn a_printed_key_unlocks_a_manager_that_is_killed_right_after_the_command() {
+    let cluster = own_swarm(1);
+    let node = cluster.node(0);
+    let rotate = "shoal swarm unlock-key --rotate -q";
+    let key = sh(node, &format!("shoal swarm update --autolock=true >/dev/null; {rotate}"));
+    node.kill_daemon().unwrap();
+    start_locked(node).unwrap();
+    assert_eq!(unlock(node, &key).unwrap().0, 200);
+    sh(node, "shoal swarm update --autolock=false");
+    assert_eq!(sealed(node).unwrap(), (false, false));
+}
+
+#[test]
 fn a_locked_manager_that_leaves_by_force_keeps_no_task_and_no_tunnel() {
     let cluster = own_swarm(1);
     let node = cluster.node(0);

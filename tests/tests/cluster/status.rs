@@ -277,11 +277,6 @@ fn a_locked_manager_is_named_until_it_is_unlocked() {
     let node = cluster.node(0);
     let object = format!("node {}", node.name());
     let key = node.docker(&["swarm", "unlock-key", "-q"]).unwrap().ok().unwrap();
-    wait_for("the manager to apply its key", patiently(), || {
-        ensure!(node.logs().contains("the manager's lock has changed"), "not yet");
-        Ok(())
-    })
-    .unwrap();
     node.restart_daemon().unwrap();
     advised(node, "manager-locked", &object).answering(&key).follow("shoal swarm unlock", &[]);
     wait_for("the whole cluster's status", patiently(), || {

@@ -97,7 +97,9 @@ impl Swarm for Membership {
         request: docker::SwarmInitRequest,
         availability: Availability,
     ) -> Result<String, ControlError> {
-        self.init_cluster(request, availability).await
+        let node_id = self.init_cluster(request, availability).await?;
+        self.wait_for_unlock_key().await;
+        Ok(node_id)
     }
 
     async fn join(
@@ -138,13 +140,18 @@ impl Swarm for Membership {
 
     async fn call(&self, call: ControlCall) -> Result<String, ControlError> {
         let manager = self.manager()?;
-        manager.control().call(call).await.map_err(|mut refusal| {
+        let may_change_key = matches!(call, ControlCall::UpdateSwarm { .. });
+        let created = manager.control().call(call).await.map_err(|mut refusal| {
             // The first part stays, since it says whether the change may have been made.
             if let Some(reason) = manager.failure() {
                 refusal.message = format!("{} On this node, {reason}; {REMEDY}", refusal.message);
             }
             refusal
-        })
+        })?;
+        if may_change_key {
+            self.wait_for_unlock_key().await;
+        }
+        Ok(created)
     }
 
     fn rehearse(&self, copy: &mut State, call: ControlCall) -> Result<(), ControlError> {
