@@ -33,6 +33,7 @@ mod messages;
 mod neighbours;
 mod netns;
 mod offload;
+mod packet_address;
 mod reached;
 mod routes;
 mod sockets;
@@ -59,6 +60,7 @@ pub use links::Links;
 pub use neighbours::{AddressWatch, Heard};
 pub use netns::{NetNs, namespaces};
 pub use offload::turn_off_lro;
+pub use packet_address::packet_address;
 pub use routes::{HostRoute, HostRoutes, RouteSource, Routes, is_routed, route_of_host, route_to};
 pub use sockets::{
     Connected, Established, Listener, Transport, connecting, destroy_sockets, established,

@@ -1,12 +1,12 @@
 //! Asks a link who has an address, and tells it who has one: ARP by RFC 5227, and neighbour discovery
 //! by RFC 4861. Everything here blocks.
-#![expect(unsafe_code, reason = "no safe function makes the address of a packet socket")]
 
 use crate::{
     Lan,
     announce::{HOP_LIMIT, advertise},
+    packet_address,
 };
-use socket2::{Domain, Protocol, SockAddr, SockAddrStorage, SockFilter, Socket, Type};
+use socket2::{Domain, Protocol, SockAddr, SockFilter, Socket, Type};
 use std::{
     io::{self, ErrorKind, Read},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6},
@@ -172,14 +172,7 @@ impl Lan {
     }
 
     fn broadcast(&self) -> SockAddr {
-        let mut storage = SockAddrStorage::zeroed();
-        // SAFETY: `sockaddr_ll` is one of this platform's socket addresses, and valid when zeroed.
-        let link = unsafe { storage.view_as::<libc::sockaddr_ll>() };
-        link.sll_family = libc::AF_PACKET as u16;
-        link.sll_protocol = (libc::ETH_P_ARP as u16).to_be();
-        (link.sll_ifindex, link.sll_halen, link.sll_addr) = (self.index as i32, 6, [0xff; 8]);
-        // SAFETY: Family and length are those of what the storage holds.
-        unsafe { SockAddr::new(storage, size_of::<libc::sockaddr_ll>() as libc::socklen_t) }
+        packet_address(self.index, libc::ETH_P_ARP as u16)
     }
 }
 
