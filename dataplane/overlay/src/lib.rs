@@ -49,6 +49,7 @@ mod handshakes;
 mod kernel;
 mod key;
 mod lane;
+mod node_socket;
 mod offload;
 mod packet;
 mod peers;
@@ -62,6 +63,7 @@ pub use handover::{EngineState, HandoverState};
 pub use kernel::KernelEngine;
 pub use key::{PrivateKey, decode_public_key, encode_public_key, load_or_create_key};
 pub use lane::LaneState;
+pub use node_socket::{NodeDatagram, NodeSocket};
 pub use offload::Offload;
 pub use peers::{
     echo::OverlayAddresses,
