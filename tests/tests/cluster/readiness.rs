@@ -6,7 +6,9 @@ use crate::{
 };
 use anyhow::ensure;
 use serde_json::json;
-use shoal_tests::{Cluster, RunningTask, WEB_IMAGE, nslookup, patiently, wait_for};
+use shoal_tests::{
+    Access, Cluster, RunningTask, Sites, WEB_IMAGE, nslookup, patiently, wait_for, web_image,
+};
 use std::{
     fs,
     io::{ErrorKind, Read as _, Write as _},
@@ -120,6 +122,37 @@ fn every_path_follows_the_check_even_without_a_manager() {
     set_role(&tasks[2], "primary");
     leads_to(&tasks[2]);
     answers(cluster, client, "http://db-read/", &tasks[1].id);
+}
+
+#[test]
+fn homes_behind_nat_follow_a_switchover_without_a_leader() {
+    let sites = &Sites::start(&[Access::Public, Access::Nat, Access::RandomNat]).unwrap();
+    sites.form(3).unwrap();
+    sites.load_image(&web_image().unwrap()).unwrap();
+    let flags = "--constraint node.role==worker --replicas-max-per-node 1 \
+        -l shoal.lb.check=http:80/primary";
+    let tasks = create(sites, 2, flags);
+    for task in &tasks {
+        sh(sites.node(task.node), "echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter");
+    }
+    let published = format!("http://{}:8080/", sites.node(0).addr());
+    let switch_to = |primary: &RunningTask| {
+        tasks.iter().for_each(|task| set_role(task, "replica"));
+        // Only fresh results can withdraw a primary that has no successor.
+        tasks.iter().for_each(|client| answers(sites, client, "http://db/", "refused"));
+        set_role(primary, "primary");
+        tasks.iter().for_each(|client| answers(sites, client, "http://db/", &primary.id));
+        answers(sites, primary, &published, &primary.id);
+    };
+    switch_to(&tasks[0]);
+
+    sites.node(0).kill_daemon().unwrap();
+    switch_to(&tasks[1]);
+    sites.node(1).restart_daemon().unwrap();
+    switch_to(&tasks[0]);
+
+    sites.node(0).start_daemon().unwrap();
+    switch_to(&tasks[1]);
 }
 
 #[test]

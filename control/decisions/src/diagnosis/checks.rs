@@ -53,8 +53,7 @@ pub(super) fn on_own_node(problem: &CheckProblem) -> Option<Finding> {
             Severity::Warning,
             "this node gets no readiness results for some tasks, and may send traffic to one that \
              is no longer ready",
-            "let this node connect to the control port of their nodes; a node behind NAT can be \
-             reached only while the cluster has a leader",
+            "check that their nodes' daemons are running, and that this node can reach them",
         ),
         _ => None,
     }
@@ -110,7 +109,9 @@ fn describe(
         Fault::CheckUnreachable => found(
             Severity::Warning,
             format!("{reporter} gets no readiness results, and uses the last known ones: {tasks}"),
-            format!("let {reporter} connect to the control port of these tasks' nodes"),
+            format!(
+                "check that their nodes' daemons are running, and that {reporter} can reach them"
+            ),
         ),
         _ => None,
     }

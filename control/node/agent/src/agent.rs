@@ -225,7 +225,7 @@ impl Agent {
         }));
         tasks.spawn(supervised("flows", named, |(plane, name)| plane.publish_flows(name)));
         follower::run_plane(&mut tasks, &plane, http);
-        let fetcher = ResultFetcher::new(&plane, &session_config);
+        let fetcher = ResultFetcher::new(&plane, &session_config, Some(plane.own_check_results()));
         tasks.spawn(supervised("readiness results", fetcher, ResultFetcher::run));
         let node_plane = Arc::clone(&config.plane);
         tasks.spawn(supervised("addresses", node_plane, NodePlane::free_addresses));

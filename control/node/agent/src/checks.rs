@@ -2,8 +2,10 @@
 //! results, and other nodes fetch them from there.
 mod damping;
 mod pace;
+mod pages;
 mod peers;
 mod probe;
+mod tunnel;
 
 pub(crate) use peers::ResultFetcher;
 

@@ -89,7 +89,7 @@ impl Follower {
             follower.apply(received)
         }));
         if let Some(config) = config.session {
-            let fetcher = ResultFetcher::new(&plane, &config);
+            let fetcher = ResultFetcher::new(&plane, &config, None);
             tasks.spawn(supervised("readiness results", fetcher, ResultFetcher::run));
             let session = Session { config, handler: follower, state: watch::Sender::default() };
             tasks.spawn(boxed(session.run()));

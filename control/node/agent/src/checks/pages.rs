@@ -1,0 +1,87 @@
+//! Splits a node's results into pages that each fit into a datagram. Pure.
+//!
+//! A request names the last task that the caller has, so the responding node keeps no state.
+use serde::{Deserialize, Serialize};
+use shoal_model::checks::NodeResults;
+use std::ops::Bound::{Excluded, Unbounded};
+
+const TASKS_PER_PAGE: usize = 8;
+/// Room for 10,000 tasks. A node that sends more pages is treated as unreachable.
+pub(super) const MAX_PAGES: usize = 10_000 / TASKS_PER_PAGE;
+
+/// A random number that ties a response to its request, so that a delayed one is ignored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RequestId(pub(super) u64);
+
+/// A datagram's payload, as JSON.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Message {
+    ReadinessRequest { id: RequestId, after: String },
+    ReadinessResponse { id: RequestId, page: Page },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Page {
+    pub(super) results: NodeResults,
+    pub(super) is_last: bool,
+}
+
+impl Page {
+    /// The results of the first tasks whose IDs sort after `after`.
+    pub(super) fn of(all: &NodeResults, after: &str) -> Page {
+        let mut rest = all.range::<str, _>((Excluded(after), Unbounded));
+        let first = rest.by_ref().take(TASKS_PER_PAGE);
+        let results = first.map(|(task, results)| (task.clone(), results.clone())).collect();
+        Page { results, is_last: rest.next().is_none() }
+    }
+}
+
+/// The value of `after` that requests the next page.
+pub(super) fn cursor(received: &NodeResults) -> &str {
+    received.keys().next_back().map_or("", String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::checks::{CheckResult, TaskResults};
+    use shoal_net::NodeDatagram;
+
+    fn longest_results(tasks: usize) -> NodeResults {
+        let result = CheckResult::Exit { code: i32::MIN };
+        let results = TaskResults { main: result, second: result };
+        (0..tasks).map(|task| (format!("{task:025}"), results.clone())).collect()
+    }
+
+    #[test]
+    fn the_pages_add_up_to_all_results() {
+        for tasks in [0, 1, TASKS_PER_PAGE, TASKS_PER_PAGE + 1, 10_000] {
+            let all = longest_results(tasks);
+            let mut received = NodeResults::new();
+            let is_complete = (0..MAX_PAGES).any(|_| {
+                let page = Page::of(&all, cursor(&received));
+                received.extend(page.results);
+                page.is_last
+            });
+            assert!(is_complete);
+            assert_eq!(received, all);
+        }
+    }
+
+    #[test]
+    fn removing_a_task_between_two_pages_skips_no_other() {
+        let mut all = longest_results(TASKS_PER_PAGE + 1);
+        let first = Page::of(&all, "").results;
+        all.remove(cursor(&first));
+        let second = Page::of(&all, cursor(&first)).results;
+        assert_eq!(second, NodeResults::from_iter(all.pop_last()));
+    }
+
+    #[test]
+    fn the_longest_page_fits_into_a_datagram() {
+        let page = Page::of(&longest_results(100), "");
+        let message = Message::ReadinessResponse { id: RequestId(u64::MAX), page };
+        assert!(serde_json::to_vec(&message).unwrap().len() <= NodeDatagram::MAX_PAYLOAD);
+    }
+}
