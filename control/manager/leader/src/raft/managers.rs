@@ -28,6 +28,10 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(40);
 /// Timeout for the removal of a manager that has lost its store.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Attempts to connect to a new manager before its join is rejected. On a link with a long round trip,
+/// one lost packet can make an attempt time out.
+const REACH_ATTEMPTS: usize = 3;
+
 /// Pause between a new manager's attempts.
 const RETRY: Duration = Duration::from_millis(300);
 
@@ -137,7 +141,7 @@ impl Manager {
             let text = format!("node {node_id} does not have the role of a manager");
             return Err(refuse(ErrorKind::PermissionDenied, text));
         }
-        self.0.peers.check_reachable(node_id, addr).await.map_err(|reason| {
+        self.reach_new_manager(node_id, addr).await.map_err(|reason| {
             let text = format!(
                 "could not connect to prospective new cluster member using its advertised address: \
                  {reason}; other managers must be able to reach {addr}, choose another --advertise-addr"
@@ -187,6 +191,15 @@ impl Manager {
             .map_err(from_store)?;
         tracing::info!(node = node_id, %addr, "the manager is now a voter in the Raft cluster");
         Ok(())
+    }
+
+    async fn reach_new_manager(&self, node_id: &str, addr: SocketAddr) -> Result<(), String> {
+        let peers = &self.0.peers;
+        for attempt in 1..REACH_ATTEMPTS {
+            let Err(reason) = peers.check_reachable(node_id, addr).await else { return Ok(()) };
+            tracing::debug!(node = node_id, attempt, reason, "cannot reach the new manager yet");
+        }
+        peers.check_reachable(node_id, addr).await
     }
 
     /// On the leader: removes the vote of a manager that leaves the cluster.

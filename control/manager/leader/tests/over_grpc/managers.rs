@@ -19,6 +19,8 @@ use std::{
 };
 use tempfile::TempDir;
 use tokio::{
+    io::copy_bidirectional,
+    net::TcpStream,
     sync::mpsc,
     time::{sleep, timeout},
 };
@@ -306,6 +308,47 @@ async fn a_manager_whose_vote_counts_already_does_not_give_up_its_join() {
     let known = [managers.all[0].listening()];
     managers.all.push(Manager::join(config, certificate, &known).await.unwrap());
     wait_for_write(&managers.all[0], "both").await;
+    managers.end().await;
+}
+
+/// Returns an address that leads to `to`, except that its first connection gets no response.
+async fn forward_all_but_the_first(to: SocketAddr) -> SocketAddr {
+    let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        let _unanswered = listener.accept().await.unwrap();
+        while let Ok((mut client, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                copy_bidirectional(&mut client, &mut TcpStream::connect(to).await?).await
+            });
+        }
+    });
+    addr
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_joins_although_the_first_connection_to_it_times_out() {
+    let mut managers = Managers::start(1).await;
+    let known = [managers.all[0].listening()];
+    let certificate = join(known[0], &manager_token(&managers.all[0])).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = reachable(dir.path());
+    config.advertise = forward_all_but_the_first(config.listen).await;
+    managers.all.push(Manager::join(config, certificate, &known).await.unwrap());
+    wait_for_write(&managers.all[1], "both").await;
+    managers.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_that_advertises_a_closed_port_is_rejected() {
+    let managers = Managers::start(1).await;
+    let known = [managers.all[0].listening()];
+    let certificate = join(known[0], &manager_token(&managers.all[0])).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = reachable(dir.path());
+    config.advertise = reachable(dir.path()).listen;
+    let error = Manager::join(config, certificate, &known).await.map(drop).unwrap_err();
+    assert!(error.to_string().contains("choose another --advertise-addr"), "{error}");
     managers.end().await;
 }
 
