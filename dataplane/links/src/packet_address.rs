@@ -13,6 +13,6 @@ pub fn packet_address(index: u32, ether_type: u16) -> SockAddr {
     link.sll_ifindex = index as i32;
     link.sll_halen = 6;
     link.sll_addr = [0xff; 8];
-    // SAFETY: Family and length are those of what the storage holds.
+    // SAFETY: The storage contains a `sockaddr_ll`, and the family and length match that type.
     unsafe { SockAddr::new(storage, size_of::<libc::sockaddr_ll>() as libc::socklen_t) }
 }
