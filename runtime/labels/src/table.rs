@@ -112,7 +112,7 @@ labels! {
             "requests for them go to the service's tasks";
         HTTP_PORT "shoal.http.port" [Service Container] PLAIN Form("a port"),
             "the target port, if the service publishes or the container exposes only one; else `80`",
-            "where the tasks listen";
+            "the port to which the route sends requests; for the service mesh, use `shoal.http.ports`";
         HTTP_PATH "shoal.http.path" [Service Container] GUARD Form("such as `/api`"), "all",
             "only this path and those below it, so not `/apiary`; tasks get the whole path. With `users` or `allow` the match \
              is case-insensitive";
@@ -235,8 +235,8 @@ labels! {
             "the UDP port of those packets";
         DRAIN_MOVES "shoal.drain.move-volumes" [Node] PLAIN FLAG, "`false`",
             "a drain [moves its volumes](../operate/maintenance.md#reboot-or-drain-a-host)";
-        RELAY "shoal.relay" [Node] PLAIN FLAG, "`true`",
-            "the node may relay overlay packets between nodes that cannot reach each other";
+        RELAY "shoal.relay" [Node] PLAIN FLAG, "the node may relay",
+            "`false`: this node never relays overlay packets; `true` on any node: the managers become relays even without NAT";
         MULTICAST "shoal.multicast" [Network] PLAIN FLAG, "`false`",
             "[multicast and broadcast](../network/overlay-and-dns.md#multicast-and-broadcast) cross the nodes of an overlay";
         MULTICAST_RATE "shoal.multicast.rate" [Network] PLAIN Form("`1` to `1000000`"), "`1000`",
