@@ -72,7 +72,7 @@ impl<'a> Groups<'a> {
             return false;
         };
         task.node_id.as_ref() != Some(&node.id)
-            && allows(&volumes.by_data(task), node)
+            && allows(&volumes.by_data(&task.with_current_spec(service)), node)
             && check_task(self.state, service, task, node).is_ok()
     }
 
@@ -114,7 +114,9 @@ impl<'a> Groups<'a> {
     fn suitable(&self, volumes: &Volumes<'a>, services: &[&'a Service]) -> Vec<&'a Node> {
         let mut nodes = Vec::from_iter(self.state.nodes.values().filter(|node| takes_tasks(node)));
         let mut preferences = Vec::new();
-        for task in services.iter().filter_map(|service| newest_task(self.state, service)) {
+        for service in services {
+            let Some(newest) = newest_task(self.state, service) else { continue };
+            let task = &*newest.with_current_spec(service);
             let requirements = Filters::of(self.state, task).requirements;
             let by_data = volumes.by_data(task);
             // Data that is on its way, or still to be created, says nothing about the node.

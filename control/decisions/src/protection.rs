@@ -105,13 +105,14 @@ pub(crate) fn check_host(
     if takes_tasks(node) { Ok(()) } else { Err(format!("{host} is not ready and active")) }
 }
 
-/// Checks the task's constraints and needs against another node than its own.
+/// Checks that another node than the task's own could run its successor.
 pub(crate) fn check_task(
     state: &State,
     service: &Service,
     task: &Task,
     node: &Node,
 ) -> Result<(), String> {
+    let task = &*task.with_current_spec(service);
     let (filters, unused) = (Filters::of(state, task), Load::default());
     let load = state.load(&node.id).unwrap_or(&unused);
     let is_sibling = |other: &&Task| other.service_id == service.id && other.is_wanted();

@@ -59,10 +59,10 @@ pub struct AssignedTask {
 }
 
 impl AssignedTask {
-    /// What another node needs to fetch the task's image ahead of time.
+    /// What another node needs to fetch the image of the task's successor ahead of time.
     pub fn for_image(service: &crate::Service, task: &Task) -> AssignedTask {
         AssignedTask {
-            task: task.clone(),
+            task: task.with_current_spec(service).into_owned(),
             service_name: service.name().to_owned(),
             service_labels: BTreeMap::new(),
             service_removed: false,

@@ -2,11 +2,11 @@
 use crate::{
     docker,
     generic::GenericResource,
-    objects::{Meta, NetAddresses},
+    objects::{Meta, NetAddresses, Service},
     time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
-use std::{sync::Arc, time::Duration};
+use std::{borrow::Cow, sync::Arc, time::Duration};
 
 /// States of a task; they only increase. Numbers are swarmkit's.
 ///
@@ -281,6 +281,16 @@ impl Task {
         let ended = self.times.ended?;
         let recovered = self.times.running.is_some_and(|at| ended.since(at) > Task::RECOVERY_TIME);
         Some(self.times.failing_since.filter(|_| !recovered).unwrap_or(ended))
+    }
+
+    /// This task with the specification that its successor would get. Use it to decide where a slot
+    /// can go: a task outlives a change of its service's placement, and an update may be paused.
+    pub fn with_current_spec(&self, service: &Service) -> Cow<'_, Task> {
+        if self.spec_version == service.spec_version {
+            return Cow::Borrowed(self);
+        }
+        let spec = Arc::new(service.spec.task_template.clone().unwrap_or_default());
+        Cow::Owned(Task { spec, spec_version: service.spec_version, ..self.clone() })
     }
 
     /// Whether its node may know it.

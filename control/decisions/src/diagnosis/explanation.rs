@@ -225,7 +225,7 @@ fn update(
 fn next_task(state: &State, service: &Service, now: Timestamp) -> Task {
     let mut tasks = state.tasks_of_service(&service.id);
     if let Some(waiting) = tasks.find(|task| task.awaits_scheduling()) {
-        return waiting.clone();
+        return waiting.with_current_spec(service).into_owned();
     }
     let template = state.template(&service.id, service.spec_version).cloned();
     let template = template

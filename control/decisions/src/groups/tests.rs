@@ -1,5 +1,5 @@
 use crate::{
-    moves,
+    Revision, moves,
     testing::{World, volume},
 };
 use serde_json::json;
@@ -155,4 +155,37 @@ fn a_client_that_loses_its_network_is_replaced_and_fails_no_update() {
     world.pass(60_000);
     assert_eq!(nodes(&mut world, "vpn client"), "n1 n1");
     assert_eq!(world.of("client").update_status.as_ref().unwrap().state, UpdateState::Completed);
+}
+
+/// Changes the placement in a way that keeps the task, and with it the earlier constraints.
+fn constrain(world: &mut World, name: &str, constraint: &str) {
+    world.revise(name, Revision::Placement, |spec| {
+        let placement = json!({ "Constraints": [constraint] });
+        spec.task_template.as_mut().unwrap().placement = serde_json::from_value(placement).unwrap();
+    });
+    world.run();
+}
+
+#[test]
+fn moves_and_groups_follow_the_constraints_of_the_service_and_not_of_its_task() {
+    let mut world = cluster();
+    member_with_data(&mut world, "db", "n2");
+    member(&mut world, "web", |_| {});
+    for name in ["db", "web"] {
+        constrain(&mut world, name, "node.hostname==host-n2");
+        world.update(name);
+        world.run();
+        constrain(&mut world, name, "node.hostname!=host-n3");
+    }
+    let move_to = |node: &str| {
+        let request =
+            MoveRequest { volume: "db".into(), to: Some(node.into()), ..Default::default() };
+        moves::begin(&world.state, &request, world.now)
+    };
+    move_to("n1").unwrap();
+    assert!(move_to("n3").unwrap_err().contains("node.hostname!=host-n3"));
+
+    world.remove_protected("db");
+    world.revise("web", Revision::None, |spec| set_label(spec, "shoal.placement.home", "host-n1"));
+    assert_eq!(nodes(&mut world, "web"), "n1");
 }

@@ -84,8 +84,11 @@ pub(super) fn is_stranded(state: &State, task: &Task) -> bool {
 /// Whether a global service still belongs on the node of this task.
 fn needs_task(state: &State, service: &Service, last: &Task) -> bool {
     let node = last.node_id.as_ref().and_then(|id| state.nodes.get(id));
-    last.spec_version == service.spec_version
+    let is_current = last.spec_version == service.spec_version
+        || service.placement_versions.contains(&last.spec_version);
+    is_current
         && node.is_some_and(|node| {
-            takes_tasks(node) && Filters::of(state, last).requirements.refusal(node).is_none()
+            let next = last.with_current_spec(service);
+            takes_tasks(node) && Filters::of(state, &next).requirements.refusal(node).is_none()
         })
 }
