@@ -24,7 +24,11 @@ const TWENTY_YEARS: &str = "175200h";
 /// `data`, and the API responses of the daemon that wrote it, `said.json`. An archive that is missing
 /// is made by the program `SHOAL_RELEASED`.
 fn archive(version: u32) -> PathBuf {
-    let name = format!("released/version-{version}.tar.gz");
+    archive_named(&format!("version-{version}"), version)
+}
+
+fn archive_named(name: &str, version: u32) -> PathBuf {
+    let name = format!("released/{name}.tar.gz");
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
     if let Some(program) = env::var_os("SHOAL_RELEASED").filter(|_| !archive.exists()) {
         record(Path::new(&program), version, &archive);
@@ -136,6 +140,12 @@ fn a_directory_of_version_6_is_opened_with_all_that_is_in_it() {
 #[test]
 fn a_directory_of_version_7_is_opened_with_all_that_is_in_it() {
     assert_eq!(open(&archive(7)), "7");
+}
+
+/// This release added fields to format 7.
+#[test]
+fn a_directory_of_release_0_5_is_opened_with_all_that_is_in_it() {
+    assert_eq!(open(&archive_named("release-0.5.0", 7)), "7");
 }
 
 /// Returns the format that the cluster has afterwards.
