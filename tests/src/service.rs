@@ -66,18 +66,22 @@ impl Cluster {
     }
 
     fn listed_as_running(&self, service: &str) -> anyhow::Result<Vec<Value>> {
-        // Filters are JSON: {"service":{"NAME":true},"desired-state":{"running":true}}.
+        let mut tasks = self.tasks_desired(service, "running")?;
+        tasks.retain(|task| task["Status"]["State"] == "running");
+        Ok(tasks)
+    }
+
+    fn tasks_desired(&self, service: &str, state: &str) -> anyhow::Result<Vec<Value>> {
+        // Filters are JSON: {"service":{"NAME":true},"desired-state":{"STATE":true}}.
         let filters = format!(
-            "%7B%22service%22%3A%7B%22{service}%22%3Atrue%7D%2C%22desired-state%22%3A%7B%22running\
+            "%7B%22service%22%3A%7B%22{service}%22%3Atrue%7D%2C%22desired-state%22%3A%7B%22{state}\
              %22%3Atrue%7D%7D"
         );
         let tasks = self.object(&format!("/tasks?filters={filters}"))?;
-        let tasks = tasks.as_array().context("/tasks is no list")?.iter();
-        let running = tasks.filter(|t| t.pointer("/Status/State") == Some(&Value::from("running")));
-        Ok(running.cloned().collect())
+        tasks.as_array().cloned().context("/tasks is no list")
     }
 
-    /// Waits until exactly `count` tasks of a service run.
+    /// Waits until exactly `count` tasks of a service run, without those that an update is replacing.
     pub fn wait_for_tasks(
         &self,
         service: &str,
@@ -85,7 +89,10 @@ impl Cluster {
         bound: Duration,
     ) -> anyhow::Result<Vec<RunningTask>> {
         wait_for(&format!("{count} running tasks of {service}"), bound, || {
-            let tasks = self.listed_as_running(service)?;
+            let successors = self.tasks_desired(service, "ready")?;
+            let slot = |task: &Value| task.get("Slot").unwrap_or(&task["NodeID"]).clone();
+            let mut tasks = self.listed_as_running(service)?;
+            tasks.retain(|task| successors.iter().all(|next| slot(next) != slot(task)));
             ensure!(tasks.len() == count, "{} run", tasks.len());
             tasks.iter().map(|task| self.running_task(task)).collect()
         })

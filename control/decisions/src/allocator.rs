@@ -357,6 +357,13 @@ fn wanted_networks(
     wanted
 }
 
+/// Whether a task waits for an address in a full subnet in which `other` has one.
+pub(crate) fn lacks_address_of(state: &State, task: &Task, other: &Task) -> bool {
+    task.status.state == TaskState::New
+        && !task.status.err.is_empty()
+        && other.networks.iter().any(|held| task.status.err == exhausted(state, &held.network_id))
+}
+
 fn exhausted(state: &State, network: &str) -> String {
     match state.networks.get(network) {
         Some(network) => format!(

@@ -205,7 +205,8 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
         status,
         networks,
         made_by,
-        // It never changes.
+        // These two never change.
+        replaces: _,
         expectation: _,
         restarts: _,
         job_iteration,

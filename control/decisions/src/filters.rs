@@ -10,7 +10,7 @@ use shoal_model::{
     bugs::{self, Bug},
     docker, has_egress_policy, host_mode_ports,
 };
-use std::{fmt, sync::Arc};
+use std::{borrow::Cow, fmt, sync::Arc};
 
 mod description;
 
@@ -144,6 +144,21 @@ impl Filters {
             && fits(self.memory_bytes, load.memory_bytes, memory)
             && self.generic.fits(node, load)
     }
+}
+
+/// A node's load without the task's predecessor, which ends before the task starts.
+pub(crate) fn load_for<'a>(
+    state: &State,
+    task: &Task,
+    node: &Node,
+    load: &'a Load,
+) -> Cow<'a, Load> {
+    let mut load = Cow::Borrowed(load);
+    let is_here = |old: &&Task| old.is_wanted() && old.occupied_node() == Some(&node.id);
+    if let Some(old) = state.predecessor(task).filter(is_here) {
+        load.to_mut().remove(old);
+    }
+    load
 }
 
 fn is_taken(load: &Load, port: &PublishedPort) -> bool {

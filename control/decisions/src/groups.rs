@@ -50,7 +50,7 @@ impl<'a> Groups<'a> {
             return by_data;
         }
         let mut nodes = self.nodes_for(volumes, service, members);
-        nodes.retain(|node| allows(&by_data, node));
+        nodes.retain(|node| by_data.allows(node));
         if let Some(wait) = self.network_wait(volumes, service, task, &nodes) {
             return Placement::Waits(wait);
         }
@@ -72,7 +72,7 @@ impl<'a> Groups<'a> {
             return false;
         };
         task.node_id.as_ref() != Some(&node.id)
-            && allows(&volumes.by_data(&task.with_current_spec(service)), node)
+            && volumes.by_data(&task.with_current_spec(service)).allows(node)
             && check_task(self.state, service, task, node).is_ok()
     }
 
@@ -122,7 +122,7 @@ impl<'a> Groups<'a> {
             // Data that is on its way, or still to be created, says nothing about the node.
             let is_open = matches!(by_data, Placement::Waits(_));
             nodes.retain(|node| {
-                requirements.refusal(node).is_none() && (is_open || allows(&by_data, node))
+                requirements.refusal(node).is_none() && (is_open || by_data.allows(node))
             });
             if let Placement::Preferably(preferred) = by_data {
                 preferences.push(preferred);
@@ -221,14 +221,6 @@ pub(crate) fn placed_tasks<'a>(
 /// The service whose network namespace this one uses, which may be itself.
 fn owner_name(service: &Service) -> &str {
     SharedNetwork::of_service(&service.spec).map_or(service.name(), |shared| shared.owner)
-}
-
-fn allows(by_data: &Placement<'_>, node: &Node) -> bool {
-    match by_data {
-        Placement::Anywhere | Placement::Preferably(_) => true,
-        Placement::On(nodes, _) => nodes.iter().any(|other| other.id == node.id),
-        Placement::Waits(_) => false,
-    }
 }
 
 #[cfg(test)]

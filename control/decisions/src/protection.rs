@@ -12,7 +12,7 @@ pub use labels::{CannotKeep, Omission, after_rollback, carry, inherited};
 pub use records::{UnprotectError, after_update, before_removal, plan, unprotect};
 
 use crate::{
-    filters::{Filters, takes_tasks},
+    filters::{Filters, load_for, takes_tasks},
     volumes::{Constraints, claim_of_service, host_paths, owned_by_slot},
 };
 use shoal_common::durations;
@@ -114,8 +114,12 @@ pub(crate) fn check_task(
 ) -> Result<(), String> {
     let task = &*task.with_current_spec(service);
     let (filters, unused) = (Filters::of(state, task), Load::default());
-    let load = state.load(&node.id).unwrap_or(&unused);
-    let is_sibling = |other: &&Task| other.service_id == service.id && other.is_wanted();
+    let load = &*load_for(state, task, node, state.load(&node.id).unwrap_or(&unused));
+    let is_sibling = |other: &&Task| {
+        other.service_id == service.id
+            && other.is_wanted()
+            && task.replaces.as_deref() != Some(&other.id)
+    };
     let siblings = || state.tasks_of_node(&node.id).filter(is_sibling).count() as u64;
     let Some(refusal) = filters.refusal(node, load, siblings) else { return Ok(()) };
     let why = filters.describe(refusal, task, node, load);

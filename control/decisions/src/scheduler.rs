@@ -14,10 +14,11 @@ mod candidates;
 mod group;
 mod node_entries;
 mod order;
+mod successors;
 mod volumes;
 
 use crate::{
-    filters::{Filters, Refusals},
+    filters::{Filters, Refusals, load_for},
     stale_nodes::StaleNodes,
     volumes::{Placement, Volumes, local_volumes},
 };
@@ -89,11 +90,16 @@ impl Scheduler {
             orders: Orders::of(state, std::mem::take(&mut self.layouts)),
             holders: VolumeHolders::default(),
             volumes: Volumes::of(state),
+            in_place: BTreeSet::new(),
             changes: Vec::new(),
         };
         self.hold_back(&mut call, &mut preassigned, &mut groups);
-        preassigned.retain(|task| !call.confirm(task));
+        call.discount_predecessors(&groups);
+        preassigned.retain(|task| !call.confirm(task) && !call.assign_in_place(task));
         let unplaced = call.place(groups);
+        for task in unplaced.iter().flat_map(|group| group.rest(state)) {
+            call.assign_in_place(task);
+        }
         for task in preassigned {
             if call.explain_preassigned(task) {
                 self.refused.insert(task.id.clone(), state.capacity_version());
@@ -183,6 +189,8 @@ struct Call<'a> {
     orders: Orders,
     holders: VolumeHolders<'a>,
     volumes: Volumes<'a>,
+    /// Ids of the tasks that got their predecessor's room.
+    in_place: BTreeSet<&'a str>,
     changes: Vec<Change>,
 }
 
@@ -238,6 +246,11 @@ impl<'a> Call<'a> {
             let Some(mut group) = group else { continue };
             let Some(task) = group.next_task(self.state) else { continue };
             let placement = self.volumes.placement(task);
+            if self.stays_in_place(task, &placement, &mut group) {
+                group.end_turn();
+                turns.push_back(group);
+                continue;
+            }
             let node_index = match &placement {
                 Placement::Anywhere => self.best(&mut group, task),
                 Placement::Preferably(nodes) => {
@@ -333,8 +346,10 @@ impl<'a> Call<'a> {
         message: &str,
     ) {
         let (node, load) = self.entries.get(node_index);
+        let load = load_for(self.state, task, node, load);
         let task = Task {
             id: task.id.clone(),
+            replaces: task.replaces.clone(),
             expectation: task.expectation.clone(),
             service_id: task.service_id.clone(),
             node_id: Some(node.id.clone()),
@@ -349,7 +364,7 @@ impl<'a> Call<'a> {
                 container: None,
             },
             networks: task.networks.clone(),
-            assigned_generic_resources: filters.generic.claim(node, load),
+            assigned_generic_resources: filters.generic.claim(node, &load),
             host_ports: filters.host_ports.clone(),
             host_addresses: filters.host_addresses.clone(),
             ..*task
@@ -390,6 +405,10 @@ impl<'a> Call<'a> {
         let err = refusals.no_suitable_node();
         let mut known = true;
         for task in group.rest(self.state) {
+            if self.in_place.contains(task.id.as_str()) {
+                known = false;
+                continue;
+            }
             let wait = self.volumes.wait(task).map(|wait| wait.to_string());
             known &= self.set_explanation(task, wait.as_deref().unwrap_or(&err));
             if self.is_full() {

@@ -140,6 +140,7 @@ impl World {
                 architecture: "x86_64".to_owned(),
                 nano_cpus: 2_000_000_000,
                 memory_bytes: 1 << 30,
+                knows_handover: true,
                 ..NodeDescription::default()
             }),
             status: NodeStatus {

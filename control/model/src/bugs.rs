@@ -55,6 +55,8 @@ bugs! {
     ExceedParallelism,
     /// With `start-first` the old task is stopped before the new one runs.
     StopFirstAlways,
+    /// The old task is stopped before its successor is prepared.
+    StopUnprepared,
     /// A failed task gets a successor without the restart delay.
     RestartAtOnce,
     /// The task of a node that is down gets no successor.

@@ -50,7 +50,7 @@ impl Load {
     }
 
     /// Removes a task. It must be the same as when it was added.
-    pub(crate) fn remove(&mut self, task: &Task) {
+    pub fn remove(&mut self, task: &Task) {
         let (nano_cpus, memory_bytes) = task.reservations();
         self.assigned -= 1;
         self.tasks -= u64::from(task.is_wanted());

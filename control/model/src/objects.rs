@@ -236,6 +236,9 @@ pub struct NodeDescription {
     /// Whether it knows placement groups, shared networks and tasks that may finish.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_sharing: bool,
+    /// Whether it knows [`crate::Task::replaces`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_handover: bool,
     /// Whether it can run the HTTP proxy, and lets other nodes' proxies reach its tasks.
     #[serde(default)]
     pub knows_http: bool,

@@ -248,7 +248,7 @@ impl ServiceTaskCounts {
         for task in state.tasks_of_service(&service.id).filter(present) {
             let node = task.node_id.as_ref().and_then(|n| state.nodes.get(n));
             let up = node.is_some_and(Node::is_alive);
-            let wanted = task.desired <= TaskState::Running;
+            let wanted = task.desired <= TaskState::Running && !state.awaits_handover(task);
             let done = task.status.state == TaskState::Complete;
             let runs = task.status.state == TaskState::Running;
             counts.running += u64::from(runs && task.desired == TaskState::Running && up);

@@ -234,6 +234,10 @@ pub struct Task {
     /// Why it was made.
     #[serde(default)]
     pub made_by: MadeBy,
+    /// Id of the task in its slot that keeps running until this one is prepared, and that must stop
+    /// before this one starts. Until then both may hold the same ports and reservations of a node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<Box<str>>,
     /// `None` if its predecessors have served no port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expectation: Option<Box<crate::Expectation>>,

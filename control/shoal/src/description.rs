@@ -88,6 +88,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         listen_port: None,
         knows_bans: true,
         knows_sharing: true,
+        knows_handover: true,
         knows_drains: true,
         knows_checks: true,
         other_addr: None,

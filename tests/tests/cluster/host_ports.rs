@@ -1,9 +1,11 @@
 //! Ports published in mode `host`: a port of a node leads to the task on that node.
 
-use crate::fixture::{MEMBERS, Scene, cluster};
+use crate::fixture::{MEMBERS, Scene, cluster, sh_until};
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Page, RunningTask, Segment, address, in_network_of, patiently, wait_for};
+use shoal_tests::{
+    Page, RunningTask, Segment, WEB_IMAGE, address, in_network_of, patiently, wait_for,
+};
 use std::{net::UdpSocket, time::Duration};
 
 /// Returns the published ports in a task's status.
@@ -83,11 +85,11 @@ fn a_host_port_that_is_taken_on_every_node_leaves_the_next_task_waiting() {
     let publish = ["-d", "--publish", "mode=host,target=80,published=8107"];
     scene.remove_at_end("host-all");
     let create = ["service", "create", "--name", "host-all", "--mode", "global"];
-    scene.docker(&[&create, &publish[..], &[shoal_tests::WEB_IMAGE]].concat());
+    scene.docker(&[&create, &publish[..], &[WEB_IMAGE]].concat());
     cluster.wait_for_tasks("host-all", MEMBERS, patiently()).unwrap();
     scene.remove_at_end("host-late");
     let create = ["service", "create", "--name", "host-late"];
-    scene.docker(&[&create, &publish[..], &[shoal_tests::WEB_IMAGE]].concat());
+    scene.docker(&[&create, &publish[..], &[WEB_IMAGE]].concat());
     let expected = format!("no suitable node (host-mode port already in use on {MEMBERS} nodes)");
     wait_for("the reason", patiently(), || {
         let args = ["service", "ps", "--no-trunc", "--format", "{{.Error}}", "host-late"];
@@ -98,4 +100,28 @@ fn a_host_port_that_is_taken_on_every_node_leaves_the_next_task_waiting() {
     .unwrap();
     scene.docker(&["service", "rm", "host-all"]);
     cluster.wait_for_tasks("host-late", 1, patiently()).unwrap();
+}
+
+#[test]
+fn a_task_keeps_its_port_through_a_mistyped_tag_and_then_passes_it_on() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    let node = cluster.node(0);
+    let constraint = format!("node.hostname=={}", node.name());
+    let options = ["-p", "mode=host,published=8377,target=80", "--constraint", &constraint];
+    scene.begin("hp-typo", 1, &options, &[]);
+    let old = scene.tasks("hp-typo", 1).remove(0);
+    let update = ["service", "update", "-d", "--no-resolve-image", "--force", "hp-typo", "--image"];
+    let url = format!("http://{}:8377/", node.addr());
+    let responds = || wait_for("a response", patiently(), || cluster.client(0).http_get(&url));
+
+    scene.docker(&[&update[..], &["127.0.0.1:9/mistyped:1"]].concat());
+    sh_until(node, "shoal service inspect -f '{{.UpdateStatus.State}}' hp-typo", "paused");
+    assert_eq!(cluster.running_tasks("hp-typo").unwrap()[0].id, old.id);
+    responds().unwrap();
+
+    scene.docker(&[&update[..], &[WEB_IMAGE, "--update-monitor", "100ms"]].concat());
+    sh_until(node, "shoal service inspect -f '{{.UpdateStatus.State}}' hp-typo", "completed");
+    assert_ne!(scene.tasks("hp-typo", 1)[0].id, old.id);
+    responds().unwrap();
 }

@@ -254,6 +254,7 @@ fn next_task(state: &State, service: &Service, now: Timestamp) -> Task {
         networks: present.map(|task| task.networks.clone()).unwrap_or_default(),
         made_by: MadeBy::Scale,
         restarts: 0,
+        replaces: None,
         expectation: None,
         job_iteration: service.iteration(),
         times: TaskTimes::default(),

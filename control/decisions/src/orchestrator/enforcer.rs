@@ -2,7 +2,8 @@
 //!
 //! The effect is as if the node had rejected the task, and the restart policy of its service
 //! applies. Paused nodes keep their tasks, and drained ones lose them anyway.
-use super::{plan::Plan, slots};
+use super::{handover, plan::Plan, slots};
+use crate::volumes::Constraints;
 use shoal_model::{
     Availability, Node, Service, State, Task, TaskState,
     bugs::{self, Bug},
@@ -52,7 +53,10 @@ pub(super) fn enforce(plan: &mut Plan<'_>, node: &str) {
     let mut free = FreeResources::of(node);
     for task in tasks {
         let may_keep = may_keep(plan, task, node) || bugs::active(Bug::KeepUnsuitable);
-        if !may_keep || !free.take(task) {
+        let is_counted = state
+            .predecessor(task)
+            .is_some_and(|old| old.is_wanted() && handover::shares_room(task, old));
+        if !may_keep || !is_counted && !free.take(task) {
             tracing::debug!(
                 task = task.id,
                 node = node.id,
@@ -72,7 +76,14 @@ pub(super) fn enforce(plan: &mut Plan<'_>, node: &str) {
 /// Changes of the service are the updater's work, and global services check their nodes themselves.
 fn is_settled(service: &Service, task: &Task, node: &Node) -> bool {
     let up_to_date = task.spec_version == service.spec_version;
-    !service.mode().is_global() && (up_to_date || node.meta.version > service.meta.version)
+    let is_updating = service
+        .update_status
+        .as_ref()
+        .is_some_and(|status| status.in_progress() || status.is_paused());
+    // Nodes change for many reasons. Such a task serves until its successor is prepared.
+    let awaits_update = || is_updating && Constraints::of_template(Some(&task.spec)).admit(node);
+    !service.mode().is_global()
+        && (up_to_date || node.meta.version > service.meta.version && !awaits_update())
 }
 
 /// Resources that are not reserved. `None` if the node has not reported any.

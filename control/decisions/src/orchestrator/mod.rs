@@ -9,6 +9,7 @@
 //! consequences of these changes.
 mod enforcer;
 mod global;
+mod handover;
 mod jobs;
 mod orphans;
 mod plan;

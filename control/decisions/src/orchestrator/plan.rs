@@ -45,6 +45,8 @@ pub(super) struct NewTask<'a> {
     pub(super) desired: TaskState,
     pub(super) not_before: Timestamp,
     pub(super) made_by: MadeBy,
+    /// See [`Task::replaces`].
+    pub(super) replaces: Option<&'a Task>,
     /// Restarts of the same specification in its slot, this one included.
     pub(super) restarts: u64,
     /// See [`TaskTimes::failing_since`].
@@ -187,6 +189,7 @@ impl<'a> Plan<'a> {
             host_addresses: None,
             made_by: new.made_by,
             restarts: new.restarts,
+            replaces: new.replaces.map(|old| old.id.as_str().into()),
             expectation: new.expectation,
             job_iteration: service.iteration(),
             times: TaskTimes { failing_since: new.failing_since, ..TaskTimes::default() },
@@ -217,6 +220,7 @@ impl<'a> Plan<'a> {
             made_by: MadeBy::Scale,
             restarts: 0,
             failing_since: None,
+            replaces: None,
             expectation: None,
         };
         self.create(service, first);
@@ -295,6 +299,11 @@ impl<'a> Plan<'a> {
     /// Whether this call changes the task.
     pub(super) fn is_touched(&self, task: &Task) -> bool {
         self.touched.contains(&task.id)
+    }
+
+    /// Whether this call changes the service.
+    pub(super) fn changes_service(&self, service: &Service) -> bool {
+        self.touched.contains(&service.id)
     }
 
     /// Changes a task for another reason than its service.

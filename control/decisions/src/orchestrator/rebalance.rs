@@ -120,6 +120,7 @@ fn move_one_task<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
             made_by: MadeBy::Rebalance,
             restarts: task.restarts,
             failing_since: None,
+            replaces: None,
             expectation: None,
         }
         .succeeding([task], true),

@@ -7,6 +7,7 @@
 //! waits (`Ready`), its delay over and its predecessor stopped, or after 60 s ──▶ `Running`
 //! ```
 use super::{
+    handover,
     plan::{NewTask, Plan, SlotId},
     probation::is_unproven,
     restart, slots,
@@ -33,8 +34,8 @@ pub(super) struct Outdated<'a> {
     pub(super) slot_id: SlotId<'a>,
     /// Whether it has a running task.
     pub(super) running: bool,
-    /// Whether its new task exists and the old one runs until that does. Then the updater has only
-    /// to wait, and the update is not complete.
+    /// Whether its new task exists and the old one runs until that does, or until that is
+    /// prepared. Then the updater has only to wait, and the update is not complete.
     pub(super) overlaps: bool,
 }
 
@@ -49,6 +50,7 @@ pub(super) fn reconcile_slot<'a>(
     if live.len() > 1 && plan.move_failed(live[0]) {
         plan.cancel_move(live.remove(0));
     }
+    drop_outdated_successor(plan, service, &mut live);
     if live.is_empty() {
         return restart_ended(plan, service, slot_id, slot);
     }
@@ -73,6 +75,19 @@ pub(super) fn reconcile_slot<'a>(
         plan.start_when_due(task, slot);
     }
     overlaps.then_some(Outdated { slot_id, running: true, overlaps })
+}
+
+/// Stops the new task of a superseded update if it does not run and an older task still serves.
+fn drop_outdated_successor<'a>(plan: &mut Plan<'a>, service: &'a Service, live: &mut Vec<&Task>) {
+    if let [newest, older @ ..] = &live[..]
+        && newest.status.state != TaskState::Running
+        && older
+            .iter()
+            .any(|old| handover::can_wait(plan, old) || handover::is_successor(newest, old))
+        && !plan.is_current(service, newest)
+    {
+        plan.retire(live.remove(0), "its update was superseded");
+    }
 }
 
 /// Index of the task that stays, and which tasks are current.
@@ -101,7 +116,8 @@ fn choose<'a>(plan: &mut Plan<'a>, service: &'a Service, live: &[&Task]) -> (usi
 
 /// On a paused node: stops tasks whose successor runs.
 pub(super) fn retire_replaced<'a>(plan: &mut Plan<'a>, service: &'a Service, slot: &[&'a Task]) {
-    let live: Vec<&Task> = slots::live(slot).collect();
+    let mut live: Vec<&Task> = slots::live(slot).collect();
+    drop_outdated_successor(plan, service, &mut live);
     let (chosen, current) = choose(plan, service, &live);
     if live.get(chosen).is_some_and(|task| task.status.state == TaskState::Running) {
         retire_others(plan, service, &live, &current, chosen);
@@ -153,8 +169,16 @@ fn restart<'a>(
         // After a crash a server may need long to recover, so it is hurried only if it would displace another.
         let displaces = slots::live(slot)
             .any(|other| other.id != task.id && other.status.state == TaskState::Running);
+        // A retried pull keeps what the update decided for a task that may migrate data.
+        let is_spared = task.replaces.is_some()
+            && task.expectation.as_ref().is_some_and(|expected| !expected.is_binding);
         let new = restart::successor(service, task, slot_id, not_before);
-        plan.create(service, new.succeeding(slots::live(slot), displaces));
+        let new = new.succeeding(slots::live(slot), displaces && !is_spared);
+        let replaces = slots::live(slot).find(|old| {
+            let is_awaited = handover::is_successor(task, old) && !plan.is_touched(old);
+            is_awaited || handover::can_wait(plan, old) && handover::stops_first(plan, service, old)
+        });
+        plan.create(service, NewTask { replaces, ..new });
     } else {
         tracing::debug!(task = task.id, "the restart policy does not replace a task");
     }
@@ -181,7 +205,8 @@ fn restart_after_failed_successor(
 
 /// Stops all live tasks but the chosen one. With `start-first`, an older one continues until the
 /// newer one runs, in a verified update until that has passed, and while a node would not learn of the
-/// newer one. Returns whether an outdated task still runs.
+/// newer one. In any order it continues until the newer one is prepared. Returns whether an outdated
+/// task still runs.
 fn retire_others(
     plan: &mut Plan<'_>,
     service: &Service,
@@ -197,11 +222,19 @@ fn retire_others(
     let is_updating = service.update_status.as_ref().is_some_and(UpdateStatus::in_progress);
     for (at, other) in live.iter().enumerate().filter(|(at, _)| *at != chosen) {
         // Tasks that do not run yet belong to an update that was replaced.
-        let may_stay = first && at > chosen && other.status.state == TaskState::Running;
+        let serves = at > chosen && other.status.state == TaskState::Running;
         let is_replaced = current[chosen] && !current[at];
-        let kept = may_stay
-            && (is_unproven
-                || is_updating && is_replaced && plan.holds_update(service, other).is_some());
+        let kept = if handover::is_successor(task, other) {
+            other.status.state == TaskState::Running
+        } else if first {
+            serves
+                && (is_unproven
+                    || is_updating && is_replaced && plan.holds_update(service, other).is_some())
+        } else {
+            // The order has changed since the task was created.
+            let is_prepared = (TaskState::Ready..=TaskState::Running).contains(&task.status.state);
+            serves && (!is_prepared || plan.is_lost(task)) && handover::can_wait(plan, other)
+        };
         if !kept || plan.is_lost(other) {
             plan.retire(other, "another task has taken its slot");
         } else {
@@ -225,6 +258,7 @@ pub(super) fn waiting_task(
         made_by,
         restarts: 0,
         failing_since: None,
+        replaces: None,
         expectation: None,
     }
 }
@@ -266,15 +300,25 @@ impl Plan<'_> {
     }
 
     fn may_start(&mut self, task: &Task, slot: &[&Task]) -> bool {
-        let stopping = slot.iter().any(|t| {
+        if self.state.awaits_handover(task) {
+            return false;
+        }
+        let is_stopping = |t: &Task| {
             // This includes tasks that this call stops.
             (t.desired > TaskState::Running || t.id != task.id && self.is_touched(t))
                 && !t.status.state.is_terminal()
                 && self.node_of(t).is_some_and(|n| n.status.state != NodeState::Down)
                 && !bugs::active(Bug::StartBeforeStop)
-        });
-        self.is_due(task.not_before)
-            && (!stopping || self.is_due(task.meta.created.after(MAX_STOP_WAIT)))
+        };
+        let stopping = slot.iter().any(|other| is_stopping(other));
+        let predecessor = self.state.predecessor(task).filter(|old| is_stopping(old));
+        if predecessor.is_some_and(|old| handover::shares_room(task, old)) {
+            return false;
+        }
+        // The time of a long pull does not count.
+        let stop_requested = predecessor.and_then(|old| old.times.stop_requested);
+        let waits_since = stop_requested.unwrap_or_default().max(task.meta.created);
+        self.is_due(task.not_before) && (!stopping || self.is_due(waits_since.after(MAX_STOP_WAIT)))
     }
 
     /// Cancels a failed move. Its task stays in the history, so that the move is not repeated at

@@ -47,7 +47,7 @@ fn surplus<'a>(
     if slots.len() <= replicas {
         return Vec::new();
     }
-    let wanted = |slot: &[&'a Task]| slots::live(slot).next();
+    let wanted = |slot: &[&'a Task]| slots::live(slot).find(|task| !state.awaits_handover(task));
     let is_silent = |task: &Task| {
         let node = task.node_id.as_ref().and_then(|id| state.nodes.get(id));
         node.is_some_and(|node| node.status.state == NodeState::Down)

@@ -1,5 +1,6 @@
 //! A `start-first` update stops an old task first if only that task's room can take the new one.
 use super::{
+    handover,
     plan::{NewTask, Plan},
     reconcile_slot::{Outdated, waiting_task},
     slots::{Slots, live},
@@ -27,7 +28,7 @@ pub(crate) fn note_in(message: &str) -> &str {
     rest.split_inclusive(')').next().unwrap_or_default()
 }
 
-/// Stops old tasks that are in the way of their successors. Returns whether there were any.
+/// Has old tasks stop first that are in the way of their successors. Returns whether there were any.
 pub(super) fn make<'a>(
     plan: &mut Plan<'a>,
     service: &Service,
@@ -39,6 +40,7 @@ pub(super) fn make<'a>(
     for slot_id in outdated.iter().filter(|slot| slot.overlaps).map(|slot| slot.slot_id) {
         let [new, old] = Vec::from_iter(live(&slots[&slot_id]))[..] else { continue };
         let is_refused = new.status.state == TaskState::Pending
+            && new.replaces.is_none()
             && !new.status.err.is_empty()
             && reason_in(&new.status.err).is_none();
         if !is_refused || plan.is_touched(new) || plan.holds_update(service, old).is_some() {
@@ -49,17 +51,20 @@ pub(super) fn make<'a>(
             Room::Coming => {}
             Room::OfOldTask(refusal) => {
                 cause = Some(refusal);
-                plan.retire(old, "its replacement fits on no node while it runs");
-                if new.desired == TaskState::Running {
+                let replaces = handover::can_wait(plan, old).then_some(old);
+                if replaces.is_none() {
+                    plan.retire(old, "its replacement fits on no node while it runs");
+                }
+                if new.desired == TaskState::Running || replaces.is_some() {
                     // It would start while the old task still drains.
                     plan.retire(new, "the old task must stop first");
-                    let waiting = waiting_task(slot_id, plan.now, new.made_by);
+                    let waiting = waiting_task(slot_id, plan.now.max(new.not_before), new.made_by);
                     let expectation = new.expectation.clone();
                     let failing_since = new.times.failing_since;
                     let restarts = new.restarts;
                     plan.create(
                         service,
-                        NewTask { expectation, failing_since, restarts, ..waiting },
+                        NewTask { replaces, expectation, failing_since, restarts, ..waiting },
                     );
                 }
             }

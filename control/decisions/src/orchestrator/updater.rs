@@ -14,6 +14,7 @@
 //!
 //! A verified update replaces slots in steps, and waits after each for the verdict of [`crate::Judge`].
 use super::{
+    handover,
     plan::{NewTask, Plan, SlotId},
     probation,
     reconcile_slot::{Outdated, waiting_task},
@@ -46,7 +47,7 @@ enum Action {
 /// Settings of an update or a rollback.
 pub(super) struct Settings {
     /// Maximum number of slots that are replaced at a time.
-    parallelism: usize,
+    pub(super) parallelism: usize,
     /// Time between the start of a new task and the end of its slot's replacement.
     delay: Duration,
     monitor: Duration,
@@ -138,6 +139,7 @@ pub(super) fn update<'a>(
         outdated.iter().filter(|o| !o.overlaps).map(|o| o.slot_id).collect();
     continue_update(plan, service, slots, outdated);
     slot_ids.iter().for_each(|slot_id| start_waiting_task(plan, &slots[slot_id]));
+    handover::stop_predecessors(plan, service, slots);
 }
 
 /// Starts an outdated task whose delay is over. The update may be paused or wait for another slot
@@ -215,14 +217,18 @@ fn continue_update<'a>(
     {
         return;
     }
-    let begun = |o: &Outdated<'_>| slots[&o.slot_id].iter().any(|t| is_of_update(service, t));
+    let is_attempt = |task: &&Task| is_of_update(service, task) && !was_called_off(task);
+    let begun = |o: &Outdated<'_>| slots[&o.slot_id].iter().any(is_attempt);
     // These slots belong to an update from before the service was scaled.
     let before = outdated.iter().filter(|o| o.overlaps && !begun(o)).count();
     let under_way = mine.iter().filter(|t| plan.is_under_way(t, settings.delay)).count() + before;
     let overlap = outdated.iter().any(|o| o.overlaps);
     // The orchestrator looks at a service again after each change only if its message has the reason.
     let held = outdated.iter().filter(|o| o.overlaps).find_map(|o| {
-        running(&slots[&o.slot_id]).skip(1).find_map(|old| plan.holds_update(service, old))
+        let slot = &slots[&o.slot_id];
+        let state = plan.state;
+        let awaited = live(slot).filter_map(|task| state.predecessor(task));
+        running(slot).skip(1).chain(awaited).find_map(|old| plan.holds_update(service, old))
     });
     let is_started = |o: &Outdated<'_>| o.overlaps || begun(o);
     let mut left: Vec<Outdated<'_>> = outdated.into_iter().filter(|o| !is_started(o)).collect();
@@ -260,6 +266,12 @@ fn continue_update<'a>(
     if let Some(status) = with_reason(status, reason.or(held).as_deref()) {
         set_status(plan, service, status);
     }
+}
+
+/// Whether a successor was stopped before its turn, for example because its node was lost. Its slot
+/// then needs another one.
+fn was_called_off(task: &Task) -> bool {
+    task.replaces.is_some() && task.times.stop_requested.is_some() && task.times.running.is_none()
 }
 
 /// The live tasks of a slot that run, the newest first.
@@ -321,7 +333,6 @@ fn replace<'a>(
     slot: &[&'a Task],
 ) {
     let new = waiting_task(outdated.slot_id, plan.now, MadeBy::Update);
-    // Two tasks at once would both write the slot's volume.
     let has_data = |task: &Task| crate::volumes::has_data(plan.state, service, task);
     // A lone task with data may be migrating them. To stop it helps only if the old release then comes back.
     let is_spared =
@@ -339,15 +350,18 @@ fn replace<'a>(
         },
         "replacing an outdated task"
     );
-    if settings.start_first && !live(slot).any(has_data) {
+    if settings.start_first && !live(slot).any(|old| handover::stops_first(plan, service, old)) {
         // Tasks that do not run yet can stop at once.
         live(slot)
             .filter(|t| t.status.state < TaskState::Running)
             .for_each(|t| plan.retire(t, "it is outdated"));
         plan.create(service, NewTask { desired: TaskState::Running, ..new });
     } else {
-        live(slot).for_each(|task| plan.retire(task, "it is outdated"));
-        plan.create(service, new);
+        let replaces = live(slot).find(|old| handover::can_wait(plan, old));
+        for task in live(slot).filter(|task| replaces.is_none_or(|old| old.id != task.id)) {
+            plan.retire(task, "it is outdated");
+        }
+        plan.create(service, NewTask { replaces, ..new });
     }
 }
 

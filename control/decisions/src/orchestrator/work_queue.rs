@@ -139,7 +139,8 @@ impl WorkQueue {
         set_member(&mut self.global, id, service.is_some_and(is_global));
         let group = service.and_then(|service| PlacementGroup::of(&service.spec));
         set_member(&mut self.grouped, id, group.is_some());
-        let is_held = |s: &Service| update_waits(s).is_some() || room::matters(s);
+        let is_held =
+            |s: &Service| update_waits(s).is_some() || room::matters(s) || s.is_on_probation();
         set_member(&mut self.held, id, service.is_some_and(is_held));
         set_member(
             &mut self.rebalanced,

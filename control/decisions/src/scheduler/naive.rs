@@ -349,6 +349,7 @@ fn task(id: String, service: &Service, version: u64, slot: u64) -> Task {
         host_addresses: None,
         made_by: Default::default(),
         restarts: 0,
+        replaces: None,
         expectation: None,
         job_iteration: None,
         times: Default::default(),

@@ -24,6 +24,8 @@ pub(crate) struct NodeEntries<'a> {
     entries: Vec<(&'a Node, Cow<'a, Load>)>,
     /// Their ids.
     ids: Vec<IdKey>,
+    /// Number of tasks on each node that only wait for their successors.
+    leaving: BTreeMap<u32, u64>,
     spreads: Vec<Spread>,
     services: BTreeMap<IdKey, ServiceIndex>,
 }
@@ -35,6 +37,8 @@ pub(crate) struct ServiceIndex(usize);
 /// Tasks of one service by node.
 pub(crate) struct Spread {
     task_counts: TaskCounts,
+    /// Tasks that only wait for their successors, and are left out of these counts.
+    leaving: BTreeMap<u32, u64>,
     /// Nodes of the tasks placed in this call, in order.
     placed: Vec<u32>,
 }
@@ -74,6 +78,15 @@ impl TaskCounts {
         }
     }
 
+    fn remove(&mut self, node_index: u32) {
+        let left = self.get(node_index).saturating_sub(1);
+        match self {
+            TaskCounts::Sparse(counts) if left == 0 => drop(counts.remove(&node_index)),
+            TaskCounts::Sparse(counts) => drop(counts.insert(node_index, left)),
+            TaskCounts::Dense(all) => all[node_index as usize] = left,
+        }
+    }
+
     fn nonzero(&self) -> Box<dyn Iterator<Item = (u32, u32)> + '_> {
         match self {
             TaskCounts::Sparse(counts) => {
@@ -97,7 +110,13 @@ impl<'a> NodeEntries<'a> {
         };
         let entries = state.nodes.values().map(|node| (node, load(node))).collect();
         let ids = state.nodes.keys().map(IdKey::from).collect();
-        NodeEntries { entries, ids, spreads: Vec::new(), services: BTreeMap::new() }
+        NodeEntries {
+            entries,
+            ids,
+            leaving: BTreeMap::new(),
+            spreads: Vec::new(),
+            services: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = u32> + use<> {
@@ -115,7 +134,22 @@ impl<'a> NodeEntries<'a> {
     }
 
     pub(crate) fn tasks(&self, node_index: u32) -> u64 {
-        self.entries[node_index as usize].1.tasks
+        let leaving = self.leaving.get(&node_index).copied().unwrap_or(0);
+        self.entries[node_index as usize].1.tasks.saturating_sub(leaving)
+    }
+
+    /// Leaves a task of the service out of the node's rank, but not out of its limits.
+    pub(crate) fn discount(&mut self, node_index: u32, service: ServiceIndex) {
+        let spread = &mut self.spreads[service.0];
+        spread.task_counts.remove(node_index);
+        *spread.leaving.entry(node_index).or_default() += 1;
+        *self.leaving.entry(node_index).or_default() += 1;
+    }
+
+    /// The tasks that count towards the service's limit for each node.
+    pub(crate) fn replicas(&self, service: ServiceIndex, node_index: u32) -> u64 {
+        let leaving = self.spreads[service.0].leaving.get(&node_index).copied().unwrap_or(0);
+        u64::from(self.of_service(service, node_index)) + leaving
     }
 
     /// Reads the spread of a service, once in a call. `expected` is the number of tasks that may be
@@ -148,7 +182,7 @@ impl<'a> NodeEntries<'a> {
         }
         let task_counts = TaskCounts::of(task_counts, expected, self.entries.len());
         let service_index = ServiceIndex(self.spreads.len());
-        self.spreads.push(Spread { task_counts, placed: Vec::new() });
+        self.spreads.push(Spread { task_counts, leaving: BTreeMap::new(), placed: Vec::new() });
         self.services.insert(service, service_index);
         service_index
     }
@@ -175,7 +209,7 @@ impl<'a> NodeEntries<'a> {
         filters: &Filters,
     ) -> Option<Refusal> {
         let (node, load) = self.get(node_index);
-        filters.refusal(node, load, || self.of_service(service, node_index).into())
+        filters.refusal(node, load, || self.replicas(service, node_index))
     }
 
     /// Whether a suitable node has room for a task of the service.
@@ -186,7 +220,7 @@ impl<'a> NodeEntries<'a> {
         filters: &Filters,
     ) -> bool {
         let (node, load) = self.get(node_index);
-        filters.has_room(node, load, || self.of_service(service, node_index).into())
+        filters.has_room(node, load, || self.replicas(service, node_index))
     }
 
     pub(crate) fn add(&mut self, node_index: u32, service: ServiceIndex, task: &Task) {

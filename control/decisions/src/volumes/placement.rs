@@ -38,6 +38,16 @@ pub(crate) enum Placement<'a> {
     Waits(Wait),
 }
 
+impl Placement<'_> {
+    pub(crate) fn allows(&self, node: &Node) -> bool {
+        match self {
+            Placement::Anywhere | Placement::Preferably(_) => true,
+            Placement::On(nodes, _) => nodes.iter().any(|other| other.id == node.id),
+            Placement::Waits(_) => false,
+        }
+    }
+}
+
 /// Why a task waits for a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Wait {
@@ -94,7 +104,7 @@ impl Constraints {
         Constraints::of_template(service.spec.task_template.as_ref())
     }
 
-    fn of_template(template: Option<&docker::TaskSpec>) -> Constraints {
+    pub(crate) fn of_template(template: Option<&docker::TaskSpec>) -> Constraints {
         let placement = template.into_iter().flat_map(|t| &t.placement);
         let texts = placement.flat_map(|placement| placement.constraints.iter().flatten());
         Constraints(texts.filter_map(|text| Constraint::parse(text).ok()).collect())

@@ -70,6 +70,16 @@ impl State {
         users.filter_map(|service| self.services.get(service))
     }
 
+    /// The task that this one [replaces](Task::replaces), until that has ended.
+    pub fn predecessor(&self, task: &Task) -> Option<&Task> {
+        self.tasks.get(task.replaces.as_deref()?).filter(|old| old.occupied_node().is_some())
+    }
+
+    /// Whether the task waits for a predecessor that has not been asked to stop yet.
+    pub fn awaits_handover(&self, task: &Task) -> bool {
+        self.predecessor(task).is_some_and(Task::is_wanted)
+    }
+
     /// Tasks of a service, in order of id.
     pub fn tasks_of_service<'a>(&'a self, service: &str) -> impl Iterator<Item = &'a Task> + 'a {
         self.index.of_service(service).filter_map(|id| self.tasks.get_by_key(id))

@@ -34,6 +34,7 @@ fn task(id: &str, spec_version: u64, image: &str) -> Task {
         host_addresses: None,
         made_by: Default::default(),
         restarts: 0,
+        replaces: None,
         expectation: None,
         job_iteration: None,
         times: Default::default(),

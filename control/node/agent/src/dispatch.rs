@@ -156,6 +156,7 @@ pub(crate) mod tests {
             networks: vec![],
             made_by: MadeBy::Scale,
             restarts: 0,
+            replaces: None,
             expectation: None,
             job_iteration: None,
             times: TaskTimes::default(),

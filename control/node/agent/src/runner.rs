@@ -12,6 +12,7 @@
 //! runner adopts it.
 mod anonymous;
 mod ending;
+mod handover;
 mod host_paths;
 mod project_files;
 mod resolvers;
@@ -337,6 +338,7 @@ impl RunnerContext {
         tracing::debug!(task = task.id, image, "the task's image is ready");
         self.fetch_project_files(assigned, orders).await?;
         let payloads = self.payloads_for(assigned, orders).await?;
+        self.wait_for_handover(assigned, orders).await?;
         let mtu = self.plane.mtu().await;
         let netns = match node_network_of(&task.spec) {
             Some(NodeNetwork::Host) => Some(HOST_NETNS.into()),

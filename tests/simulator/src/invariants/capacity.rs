@@ -1,6 +1,6 @@
 //! A task is assigned only to a suitable node: ready, active, with room, and within the constraints
 //! and the maximum of replicas. This is independent of the scheduler's code.
-use super::{Invariant, Step, Verdict, generic, host_ports};
+use super::{Invariant, Step, Verdict, generic, host_ports, task_slots::take_turns};
 use crate::log::Author;
 use shoal_model::{Availability, Node, NodeState, Role, State, Task, TaskState};
 
@@ -54,7 +54,12 @@ pub(super) fn refusal(
     }
     // A preassigned task uses resources from the scheduler's confirmation on.
     let seated = |t: &&Task| t.status.state >= TaskState::Assigned && !t.status.state.is_terminal();
-    let living = || state.tasks_of_node(&node.id).filter(seated);
+    // A successor that is placed beside its predecessor adds nothing until that has ended.
+    let is_shared = |other: &Task| {
+        let waits_here = state.predecessor(other).is_some_and(|old| old.node_id == other.node_id);
+        placed && other.id != task.id && (waits_here || take_turns(task, other))
+    };
+    let living = || state.tasks_of_node(&node.id).filter(seated).filter(|other| !is_shared(other));
     let own = |f: fn(&Task) -> i64| if placed { 0 } else { f(task) };
     for (what, of, has) in [
         ("processors", cpus as fn(&Task) -> i64, node.description.as_ref().map(|d| d.nano_cpus)),

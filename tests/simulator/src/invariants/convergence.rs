@@ -1,7 +1,5 @@
 //! At the end the cluster is in the requested state on all hosts.
-use super::{
-    capacity, global, may_be_current, secrets, slot_of, slots, starts_first, tasks_by_slot,
-};
+use super::{capacity, global, may_be_current, secrets, slot_of, slots, tasks_by_slot};
 use crate::{
     node::{ContainerState, Image},
     world::World,
@@ -132,8 +130,8 @@ fn service_matches_request(state: &State, service: &Service) -> Result<bool, Str
     Ok(tasks_by_slot.values().flatten().any(|t| image(t) == Image::Once))
 }
 
-/// After a complete update or rollback no task has another version. With `start-first` an old one
-/// may stay if its successor failed and is not retried.
+/// After a complete update or rollback no task has another version. An old one may stay
+/// if its successor failed and is not retried.
 fn is_up_to_date(service: &Service, tasks: &[&Task]) -> Result<(), String> {
     use UpdateState::{Completed, RollbackCompleted};
     let state = service.update_status.as_ref().map(|u| u.state);
@@ -147,8 +145,7 @@ fn is_up_to_date(service: &Service, tasks: &[&Task]) -> Result<(), String> {
     };
     let old = |t: &&&Task| {
         let runs = slots::is_wanted(t) && t.status.state == TaskState::Running;
-        let stays = starts_first(service) && given_up(t);
-        runs && !may_be_current(service, t) && !stays
+        runs && !may_be_current(service, t) && !given_up(t)
     };
     match tasks.iter().find(old) {
         Some(task) if matches!(state, None | Some(Completed | RollbackCompleted)) => {
@@ -164,7 +161,7 @@ fn slot_is_healthy(state: &State, tasks: &[&Task]) -> Result<(), String> {
         [] if tasks.iter().any(|t| slots::may_give_up(t, Timestamp(i64::MAX))) => Ok(()),
         [] => Err("it has no task".to_owned()),
         [task] => task_is_healthy(state, task),
-        // The update of a `start-first` service is stuck, and the old task continues.
+        // The update is stuck, and the old task continues.
         [a, b] => {
             let waits = |t: &Task| t.status.state < TaskState::Assigned;
             if !(waits(a) || waits(b)) {

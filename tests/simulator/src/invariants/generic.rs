@@ -56,7 +56,14 @@ fn account<'a>(
 }
 
 fn enough(state: &State, node: &Node) -> Verdict {
-    let (has, given) = account(state, node);
+    let (has, _) = account(state, node);
+    // A successor uses its resources only after its predecessor on this node has ended.
+    let waits = |task: &Task| {
+        task.status.state <= TaskState::Ready
+            && state.predecessor(task).is_some_and(|old| old.node_id == task.node_id)
+    };
+    let users = state.tasks_of_node(&node.id).filter(|task| is_seated(task) && !waits(task));
+    let given = Vec::from_iter(users.flat_map(|task| &task.assigned_generic_resources));
     let mut names = BTreeSet::new();
     let mut sum = 0;
     for resource in &given {

@@ -1,6 +1,6 @@
-//! Only one task that has not ended has a `host` port of a node, and tasks have the ports that
-//! their service requests.
-use super::{Invariant, Step, Verdict};
+//! Only one task that has not ended has a `host` port of a node, apart from its waiting successor.
+//! Tasks have the ports that their service requests.
+use super::{Invariant, Step, Verdict, task_slots::take_turns};
 use shoal_model::{State, Task, TaskState, docker};
 use std::collections::BTreeMap;
 
@@ -24,13 +24,15 @@ impl Invariant for HostPorts {
                     return Err(format!("{} was given the ports {given:?}", task.id));
                 }
             }
-            let mut holders: BTreeMap<_, &str> = BTreeMap::new();
+            let mut holders: BTreeMap<_, &Task> = BTreeMap::new();
             for other in step.state.tasks_of_node(node).filter(|t| is_seated(t)) {
                 for port in other.host_ports.iter().filter_map(|p| p.taken()) {
-                    if let Some(first) = holders.insert(port, &other.id) {
+                    if let Some(first) = holders.insert(port, other)
+                        && !take_turns(first, other)
+                    {
                         return Err(format!(
-                            "port {} of {node} is taken by {first} and by {}",
-                            port.port, other.id
+                            "port {} of {node} is taken by {} and by {}",
+                            port.port, first.id, other.id
                         ));
                     }
                 }

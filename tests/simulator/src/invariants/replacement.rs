@@ -18,6 +18,9 @@ impl Invariant for Replacement {
         for (old, task) in step.tasks_put() {
             let changed = old.is_some_and(|o| o.desired == TaskState::Ready)
                 && task.desired == TaskState::Running;
+            if changed && step.state.awaits_handover(task) {
+                return Err(format!("{} is to run beside the task that it replaces", task.id));
+            }
             if !changed || step.txn.now >= task.meta.created.after(WAIT) {
                 continue;
             }

@@ -64,8 +64,11 @@ pub(super) fn has_its_task(
     let name = service.name();
     let wanted = || tasks.iter().filter(|t| is_wanted(t) && !t.status.state.is_terminal());
     let moves = wanted().filter(|t| rebalance::is_under_way(t)).count();
+    let unprepared =
+        |task: &Task| task.desired == TaskState::Ready || task.status.state < TaskState::Ready;
+    let successors = usize::from(wanted().any(|task| unprepared(task)));
     let wanted = wanted().count();
-    if wanted.saturating_sub(moves) > 1 && !starts_first(service) {
+    if wanted.saturating_sub(moves.max(successors)) > 1 && !starts_first(service) {
         return Err(format!("{wanted} tasks are wanted in slot {slot} of {name}"));
     }
     // A failed move changes nothing, unless no other task is left.

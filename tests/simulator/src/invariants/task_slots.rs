@@ -53,3 +53,11 @@ pub(super) fn starts_first(service: &Service) -> bool {
         }
     }
 }
+
+/// Whether one of the tasks waits for the other to end, so that both may have the same room.
+pub(super) fn take_turns(one: &Task, other: &Task) -> bool {
+    let waits = |task: &Task, old: &Task| {
+        task.replaces.as_deref() == Some(&old.id) && task.status.state <= TaskState::Ready
+    };
+    waits(one, other) || waits(other, one)
+}

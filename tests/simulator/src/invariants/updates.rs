@@ -1,9 +1,10 @@
 //! An update replaces no more slots at a time than allowed, and stops the old task first or last,
-//! as configured.
+//! as configured, but never before the new one is prepared.
 use super::{Invariant, Step, Verdict, global, may_be_current, may_be_lost, slot_of, starts_first};
 use crate::{log::Author, volumes::volume_of};
 use shoal_model::{
-    Change, Mode, Object, ObjectKind, Service, State, Task, TaskState, Timestamp, UpdateStatus,
+    Change, MadeBy, Mode, Object, ObjectKind, Service, State, Task, TaskState, Timestamp,
+    UpdateStatus,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +51,10 @@ impl Invariant for Updates {
             match (old, service) {
                 // An update of a job begins another iteration.
                 (_, Some(service)) if service.mode().is_job() => {}
-                (None, Some(service)) => self.begun(step, service, task)?,
+                (None, Some(service)) => {
+                    stops_first_for_a_reason(step, service, task)?;
+                    self.begun(step, service, task)?;
+                }
                 (Some(old), Some(service)) => stopped(step, service, old, task)?,
                 (_, None) => {}
             }
@@ -99,6 +103,20 @@ impl Updates {
     }
 }
 
+/// A `start-first` update has an old task stop first only for its volume, or if it says that it lacks
+/// room and the scheduler has rejected the slot's new task.
+fn stops_first_for_a_reason(step: &Step<'_>, service: &Service, task: &Task) -> Verdict {
+    let is_exception =
+        starts_first(service) && task.replaces.is_some() && task.made_by == MadeBy::Update;
+    if !is_exception || volume_of(task).is_some() {
+        return Ok(());
+    }
+    if makes_room(step, service, task) {
+        return Ok(());
+    }
+    Err(format!("{} waits for the old task to stop, although it is to start first", task.id))
+}
+
 /// `None` for no limit.
 fn parallelism(service: &Service) -> Option<u64> {
     let back = service.update_status.as_ref().is_some_and(UpdateStatus::is_rollback);
@@ -125,12 +143,15 @@ fn stopped(step: &Step<'_>, service: &Service, old: &Task, new: &Task) -> Verdic
         && !may_be_current(service, old)
         && !may_be_lost(step.state, old, step.txn.read)
         && !leaves(step.state, service, old);
-    if !by_update
-        || !starts_first(service)
+    if !by_update {
+        return Ok(());
+    }
+    if !starts_first(service)
         || volume_of(old).is_some()
+        || is_awaited(step, new)
         || makes_room(step, service, new)
     {
-        return Ok(());
+        return has_prepared_successor(step, new);
     }
     let order = |t: &Task| step.tasks.get(&t.id).map(|f| f.order);
     // The task may have ended after the orchestrator's state.
@@ -143,6 +164,31 @@ fn stopped(step: &Step<'_>, service: &Service, old: &Task, new: &Task) -> Verdic
         true => Ok(()),
         false => Err(format!("{} is stopped before a new task of its slot runs", old.id)),
     }
+}
+
+/// Whether the slot's new task waits for this one's end. The update decided that when it lacked room
+/// or had another order.
+fn is_awaited(step: &Step<'_>, stopped: &Task) -> bool {
+    step.others_of_slot(stopped).iter().any(|task| task.replaces.as_deref() == Some(&stopped.id))
+}
+
+/// Another task of the slot is prepared, or needs the stopped one's address.
+fn has_prepared_successor(step: &Step<'_>, stopped: &Task) -> Verdict {
+    let node = stopped.node_id.as_ref().and_then(|id| step.state.nodes.get(id));
+    if node.and_then(|node| node.description.as_ref()).is_some_and(|said| !said.knows_handover) {
+        return Ok(());
+    }
+    let is_prepared = |task: &&Task| {
+        // The task may have changed after the orchestrator's state.
+        let is_newer = task.meta.version > step.txn.read && task.meta.version < step.state.version;
+        let lacks_address = task.status.state == TaskState::New && !task.status.err.is_empty();
+        let is_ready = (TaskState::Ready..=TaskState::Running).contains(&task.status.state);
+        is_newer || task.is_wanted() && (is_ready || lacks_address)
+    };
+    if step.others_of_slot(stopped).iter().any(is_prepared) {
+        return Ok(());
+    }
+    Err(format!("{} is stopped before a new task of its slot is prepared", stopped.id))
 }
 
 /// Whether the update says that it lacks room, and the scheduler has rejected the slot's new task.

@@ -221,6 +221,7 @@ fn description(index: usize) -> NodeDescription {
         accepts_aes: true,
         knows_bans: true,
         knows_sharing: true,
+        knows_handover: true,
         knows_drains: false,
         knows_checks: false,
         other_addr: None,

@@ -327,6 +327,7 @@ fn task(service: usize, slot: usize, service_id: &str, spec: &Arc<docker::TaskSp
         networks: Vec::new(),
         made_by: MadeBy::default(),
         restarts: 0,
+        replaces: None,
         expectation: None,
         job_iteration: None,
         times: TaskTimes::default(),

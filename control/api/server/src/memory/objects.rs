@@ -116,6 +116,7 @@ pub(super) fn node(id: &str, hostname: &str, role: Role, availability: Availabil
             engine_version: "0.1.0".to_owned(),
             knows_failover: true,
             knows_sharing: true,
+            knows_handover: true,
             ..NodeDescription::default()
         }),
         status: NodeStatus {

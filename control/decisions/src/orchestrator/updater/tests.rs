@@ -9,6 +9,7 @@ use shoal_model::{
     },
 };
 
+mod handover;
 mod rollback;
 mod room;
 mod start_first;
@@ -46,6 +47,13 @@ fn new(world: &World) -> Vec<Task> {
 /// The live task of the update.
 fn made(world: &mut World) -> Task {
     world.run_until("web", |t| is_new(t) && t.desired <= TaskState::Running)
+}
+
+/// Lets the new tasks be prepared, so that the old ones are asked to stop.
+fn prepare(world: &mut World) {
+    world.settle();
+    world.agents();
+    world.settle();
 }
 
 const SECOND: i64 = 1_000_000_000;
@@ -250,7 +258,7 @@ fn an_update_tolerates_the_configured_ratio_of_failures() {
             c.failure_action = Some(action);
         });
         world.update("web");
-        world.settle();
+        prepare(&mut world);
         for task in new(&world).into_iter().take(failing) {
             world.end(&task.id, TaskState::Failed);
         }
@@ -429,11 +437,11 @@ fn a_new_template_replaces_one_slot_after_the_other() {
     world.run();
     world.update("web");
     for replaced in 1..=3 {
-        world.settle();
+        prepare(&mut world);
         let stopping = world.tasks("web").into_iter();
         let stopping = stopping.filter(|t| t.spec_version == 1 && t.desired == TaskState::Shutdown);
         assert_eq!(stopping.count(), replaced);
-        // The old task stops. The new one is prepared, gets the order to run, and runs.
+        // The old task stops. The new one gets the order to run, and runs.
         world.agents();
         world.settle();
         assert!(world.running("web").len() >= 2);

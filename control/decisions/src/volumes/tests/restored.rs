@@ -34,11 +34,6 @@ fn begin_move(world: &World) -> Result<Vec<Change>, String> {
     moves::begin(&world.state, &MoveRequest { volume, to, ..MoveRequest::default() }, world.now)
 }
 
-fn restart(world: &mut World) {
-    world.update("db");
-    run(world);
-}
-
 #[test]
 fn nothing_starts_moves_or_is_pruned_until_an_operator_chooses() {
     let cases: [(&str, &[CopyMark], &str, bool); 11] = [
@@ -66,7 +61,7 @@ fn nothing_starts_moves_or_is_pruned_until_an_operator_chooses() {
         assert_eq!(stopped.as_ref().map(Vec::len), stops.then_some(1), "{case}");
         match stopped {
             Some(changes) => world.apply(changes),
-            None => world.update("db"),
+            None => restart(&mut world),
         }
         run(&mut world);
         let err = waits(&world, "db");

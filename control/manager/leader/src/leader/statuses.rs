@@ -122,6 +122,7 @@ mod tests {
             networks: vec![],
             made_by: MadeBy::Scale,
             restarts: 0,
+            replaces: None,
             expectation: None,
             job_iteration: None,
             times: TaskTimes::default(),

@@ -27,6 +27,7 @@ fn stopping(container: serde_json::Value) -> Task {
         networks: Vec::new(),
         made_by: MadeBy::Scale,
         restarts: 0,
+        replaces: None,
         expectation: None,
         job_iteration: None,
         times: TaskTimes::default(),

@@ -137,7 +137,13 @@ impl Standing {
             || self.running_since.is_some_and(|since| now - since >= monitor(service))
             || !newest.values().any(|task| is_news(task));
         let is_updating = ["updating", "rollback_started"].contains(&update);
+        // An update that tolerates failures keeps the old task, and retries its successor for ever.
+        let is_stuck = update == "updating"
+            && newest.iter().any(|(slot, task)| {
+                state(task) == "rejected" && self.failures.get(slot) >= Some(&attempts)
+            });
         self.stage = match progress.converged {
+            _ if is_stuck => Stage::Looping,
             _ if is_updating => Stage::Waiting,
             true if iteration.is_some() => Stage::Completed,
             true if self.has_to_end && newest.is_empty() => Stage::Completed,

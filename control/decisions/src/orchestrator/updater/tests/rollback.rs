@@ -9,6 +9,7 @@ fn a_rollback_brings_back_what_was_replaced_and_leaves_the_rest() {
     world.update("web");
     let started = world.now;
     let task = made(&mut world);
+    prepare(&mut world);
     world.pass(1_000);
     world.end(&task.id, TaskState::Rejected);
     world.settle();
@@ -67,7 +68,7 @@ fn a_rollback_has_settings_of_its_own() {
     assert_eq!(status(&world).0, UpdateState::Completed);
     world.pass(1_000);
     world.roll_back("web");
-    world.settle();
+    prepare(&mut world);
     let manual = (UpdateState::RollbackStarted, "manually requested rollback".to_owned());
     assert_eq!(status(&world), manual);
     let stopping = world.tasks("web").into_iter();

@@ -3,12 +3,12 @@ use super::*;
 use serde_json::{from_value, json};
 use shoal_model::docker::ServiceSpec;
 
-fn one_per_node(spec: &mut ServiceSpec) {
+pub(super) fn one_per_node(spec: &mut ServiceSpec) {
     spec.task_template.get_or_insert_default().placement.get_or_insert_default().max_replicas =
         Some(1);
 }
 
-fn host_port(spec: &mut ServiceSpec) {
+pub(super) fn host_port(spec: &mut ServiceSpec) {
     let port =
         json!({ "Protocol": "tcp", "TargetPort": 80, "PublishedPort": 80, "PublishMode": "host" });
     spec.endpoint_spec = from_value(json!({ "Ports": [port] })).unwrap();
@@ -19,7 +19,7 @@ fn reserve(spec: &mut ServiceSpec, mebibytes: i64) {
     spec.task_template.get_or_insert_default().resources = from_value(resources).unwrap();
 }
 
-fn most_memory(spec: &mut ServiceSpec) {
+pub(super) fn most_memory(spec: &mut ServiceSpec) {
     reserve(spec, 600);
 }
 
@@ -39,7 +39,7 @@ fn limited(replicas: Option<i64>, limit: fn(&mut ServiceSpec)) -> World {
 }
 
 /// Lets the update go on for a while. Returns the lowest number of tasks that served meanwhile.
-fn fewest_serving(world: &mut World) -> usize {
+pub(super) fn fewest_serving(world: &mut World) -> usize {
     let counts = (0..100).map(|_| {
         world.settle();
         let serving =

@@ -240,6 +240,9 @@ fn a_successor_inherits_the_served_ports_and_is_bound_by_them_while_it_would_dis
         let expected = |is_binding| Some(Box::new(Expectation { ports: vec![80], is_binding }));
         let new = world.run_until("web", |task| task.made_by == MadeBy::Update);
         assert_eq!(new.expectation, expected(true));
+        if order == Order::STOP_FIRST {
+            prepare(&mut world);
+        }
         world.end(&new.id, TaskState::Failed);
         let again = world.run_until("web", |task| task.made_by == MadeBy::Restart);
         assert_eq!(again.expectation, expected(order == Order::START_FIRST));

@@ -1,0 +1,91 @@
+//! Keeps an old task running until its successor is prepared, where both cannot run at once.
+//!
+//! ```text
+//! successor   created ─▶ placed ─▶ prepared ┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄▶ starts
+//! old task    runs ┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄┄▶ stops ─▶ has ended
+//! ```
+//! The successor names the old task in [`Task::replaces`]. If the successor is rejected, the restart
+//! policy applies to it, and the old task is not affected.
+use super::{
+    plan::Plan,
+    slots::{Slots, live},
+    updater::Settings,
+};
+use crate::{allocator::lacks_address_of, volumes::has_data};
+use shoal_model::{
+    Node, NodeState, Service, Task, TaskState, UpdateStatus,
+    bugs::{self, Bug},
+};
+
+/// Whether the old task must have stopped before its successor starts.
+pub(super) fn stops_first(plan: &Plan<'_>, service: &Service, old: &Task) -> bool {
+    // Two tasks at once would both write the slot's volume.
+    !Settings::of(service).start_first || has_data(plan.state, service, old)
+}
+
+/// Whether the old task can keep serving while its successor is prepared.
+pub(super) fn can_wait(plan: &Plan<'_>, old: &Task) -> bool {
+    // An older leader could start both tasks, and an older node would open their ports twice.
+    let knows = |node: &Node| node.description.as_ref().is_none_or(|said| said.knows_handover);
+    old.status.state == TaskState::Running
+        && !plan.is_touched(old)
+        && !plan.is_lost(old)
+        && plan.node_of(old).is_some_and(knows)
+        && plan.state.managers().all(knows)
+}
+
+/// Whether `task` is the successor that `old` waits for.
+pub(super) fn is_successor(task: &Task, old: &Task) -> bool {
+    task.replaces.as_deref() == Some(&old.id)
+}
+
+/// Stops the old tasks whose successors are prepared.
+pub(super) fn stop_predecessors(plan: &mut Plan<'_>, service: &Service, slots: &Slots<'_>) {
+    // The update may have just failed. The next call knows its new state.
+    if plan.changes_service(service) {
+        return;
+    }
+    let state = plan.state;
+    let (waiting, switching): (Vec<&Task>, Vec<&Task>) = slots
+        .values()
+        .flat_map(|slot| live(slot))
+        .filter(|task| task.replaces.is_some() && task.status.state < TaskState::Running)
+        .partition(|task| state.awaits_handover(task));
+    // When a registry returns, the retries of many slots may be prepared at the same time.
+    let switching = switching.iter().filter(|task| {
+        task.spec_version == service.spec_version && task.status.state >= TaskState::Ready
+    });
+    let mut allowed = Settings::of(service).parallelism.saturating_sub(switching.count());
+    let is_updating = service.update_status.as_ref().is_some_and(UpdateStatus::in_progress);
+    for task in waiting {
+        if allowed == 0 || plan.is_full() {
+            break;
+        }
+        let Some(old) = state.predecessor(task) else { continue };
+        if plan.is_touched(task) || is_updating && plan.holds_update(service, old).is_some() {
+            continue;
+        }
+        if lacks_address_of(state, task, old) && plan.is_due(task.not_before) {
+            plan.retire(old, "its successor needs its address");
+            allowed -= 1;
+        } else if is_prepared(plan, task) || bugs::active(Bug::StopUnprepared) {
+            plan.retire(old, "its successor is prepared");
+            allowed -= 1;
+        }
+    }
+}
+
+/// Whether only its predecessor keeps the task from starting.
+fn is_prepared(plan: &mut Plan<'_>, task: &Task) -> bool {
+    task.status.state == TaskState::Ready
+        && plan.node_of(task).is_some_and(|node| node.status.state != NodeState::Down)
+        && plan.is_due(task.not_before)
+}
+
+/// Whether the task may have been given ports or resources that `old` still uses.
+pub(super) fn shares_room(task: &Task, old: &Task) -> bool {
+    let needs_room = !task.host_ports.is_empty()
+        || !task.assigned_generic_resources.is_empty()
+        || task.reservations() != (0, 0);
+    needs_room && is_successor(task, old) && task.node_id == old.node_id
+}

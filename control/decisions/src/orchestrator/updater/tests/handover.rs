@@ -1,0 +1,240 @@
+//! An old task runs until its successor is prepared.
+use super::{
+    room::{fewest_serving, host_port, most_memory, one_per_node},
+    *,
+};
+use crate::testing::volume;
+use shoal_model::{Role, ServiceTaskCounts, docker::ServiceSpec};
+use std::collections::BTreeSet;
+
+fn with_volume(spec: &mut ServiceSpec) {
+    let container = spec.task_template.as_mut().unwrap().container_spec.as_mut().unwrap();
+    container.mounts = Some(vec![volume("rows")]);
+}
+
+fn with_volume_and_port(spec: &mut ServiceSpec) {
+    with_volume(spec);
+    host_port(spec);
+}
+
+/// One node with one task of `web`, for each way in which two tasks can exclude each other.
+fn all_cases() -> Vec<World> {
+    let limits = [
+        |_: &mut ServiceSpec| {},
+        one_per_node,
+        host_port,
+        most_memory,
+        with_volume,
+        with_volume_and_port,
+    ];
+    let mut worlds = Vec::new();
+    for order in [Order::STOP_FIRST, Order::START_FIRST] {
+        for limit in limits {
+            for is_global in [false, true] {
+                let mut world = World::new();
+                world.node("n1");
+                world.give_volume("n1");
+                let edit = |spec: &mut ServiceSpec| {
+                    spec.update_config.get_or_insert_default().order = Some(order);
+                    limit(spec);
+                };
+                if is_global {
+                    world.global("web", edit);
+                } else {
+                    world.service("web", 1, &[], edit);
+                }
+                world.run();
+                world.pass(60_000);
+                worlds.push(world);
+            }
+        }
+    }
+    worlds
+}
+
+fn serving(world: &World) -> Vec<String> {
+    world.running("web").iter().map(|task| task.id.clone()).collect()
+}
+
+/// The tasks whose nodes are pulling their image.
+fn pulling(world: &mut World) -> Vec<String> {
+    world.settle();
+    let tasks = world.tasks("web").into_iter().filter(|task| task.is_wanted());
+    let assigned = tasks.filter(|task| task.status.state == TaskState::Assigned);
+    assigned.map(|task| task.id.clone()).collect()
+}
+
+fn fail_pulls(world: &mut World) {
+    for _ in 0..10 {
+        let stopping = world
+            .tasks("web")
+            .into_iter()
+            .find(|task| !task.is_wanted() && !task.status.state.is_terminal());
+        if let Some(task) = stopping.cloned() {
+            world.end(&task.id, TaskState::Shutdown);
+        }
+        for task in pulling(world) {
+            world.end(&task, TaskState::Rejected);
+        }
+        world.pass(6_000);
+    }
+    world.settle();
+}
+
+#[test]
+fn a_slow_pull_stops_nothing_in_an_update_or_a_rollback() {
+    for (case, mut world) in all_cases().into_iter().enumerate() {
+        for change in [World::update, World::roll_back] {
+            let old = serving(&world);
+            change(&mut world, "web");
+            let successors = pulling(&mut world);
+            assert_eq!(successors.len(), 1, "case {case}");
+            world.pass(600_000);
+            world.settle();
+            assert_eq!(serving(&world), old, "case {case}");
+            world.run();
+            assert_eq!(serving(&world), successors, "case {case}");
+            world.pass(60_000);
+            world.run();
+        }
+    }
+}
+
+#[test]
+fn two_mistyped_tags_stop_nothing_and_a_correct_one_completes() {
+    for (case, mut world) in all_cases().into_iter().enumerate() {
+        let old = serving(&world);
+        for _ in 0..2 {
+            world.update("web");
+            fail_pulls(&mut world);
+            assert_eq!(status(&world).0, UpdateState::Paused, "case {case}");
+            assert_eq!(serving(&world), old, "case {case}");
+            world.pass(1_000);
+        }
+        world.roll_back("web");
+        fail_pulls(&mut world);
+        assert_eq!(serving(&world), old, "case {case}");
+        world.update("web");
+        fewest_serving(&mut world);
+        assert_eq!(status(&world).0, UpdateState::Completed, "case {case}");
+        assert_eq!(world.running("web")[0].spec_version, world.of("web").spec_version);
+    }
+}
+
+#[test]
+fn an_automatic_rollback_after_a_failed_pull_keeps_the_old_task() {
+    let mut world = service(1, |config| config.failure_action = Some(Action::ROLLBACK));
+    let old = serving(&world);
+    world.update("web");
+    fail_pulls(&mut world);
+    world.run();
+    assert_eq!(status(&world).0, UpdateState::RollbackCompleted);
+    assert_eq!(serving(&world), old);
+}
+
+#[test]
+fn after_a_long_pull_the_old_task_still_has_a_minute_to_stop() {
+    let mut world = service(1, |_| {});
+    world.update("web");
+    let successor = pulling(&mut world).remove(0);
+    world.pass(600_000);
+    world.agents();
+    for (wait, desired) in
+        [(0, TaskState::Ready), (59_999, TaskState::Ready), (1, TaskState::Running)]
+    {
+        world.pass(wait);
+        world.settle();
+        assert_eq!(world.state.tasks[&successor].desired, desired);
+    }
+}
+
+#[test]
+fn a_successor_never_starts_while_the_old_task_has_its_port() {
+    let mut world = World::new();
+    world.node("n1");
+    world.global("web", host_port);
+    world.run();
+    world.pass(1_000);
+    world.update("web");
+    let successor = pulling(&mut world).remove(0);
+    assert_eq!(ServiceTaskCounts::of(&world.state, world.of("web")).desired, 1);
+    world.agents();
+    world.settle();
+    world.pass(600_000);
+    world.settle();
+    assert_eq!(world.state.tasks[&successor].desired, TaskState::Ready);
+}
+
+#[test]
+fn when_the_registry_returns_the_retries_respect_the_parallelism() {
+    let mut world = service(3, |config| config.failure_action = Some(Action::CONTINUE));
+    world.update("web");
+    fail_pulls(&mut world);
+    assert_eq!(pulling(&mut world).len(), 3);
+    world.pass(60_000);
+    assert_eq!(fewest_serving(&mut world), 2);
+    assert_eq!(status(&world).0, UpdateState::Completed);
+}
+
+#[test]
+fn an_update_spreads_its_tasks_as_if_the_old_ones_had_stopped() {
+    for parallelism in 0..3 {
+        let mut world = World::new();
+        world.node("n1");
+        world.service("web", 3, &[], |spec| {
+            spec.update_config.get_or_insert_default().parallelism = Some(parallelism);
+        });
+        world.run();
+        world.node("n2");
+        world.node("n3");
+        for _ in 0..2 {
+            world.update("web");
+            fewest_serving(&mut world);
+            let nodes =
+                BTreeSet::from_iter(world.running("web").into_iter().map(|task| &task.node_id));
+            assert_eq!(nodes.len(), 3, "parallelism {parallelism}");
+        }
+    }
+}
+
+#[test]
+fn a_mistyped_constraint_stops_nothing_even_if_the_nodes_change() {
+    let mut world = service(3, |_| {});
+    world.revise("web", Revision::Placement, |spec| {
+        let placement = spec.task_template.as_mut().unwrap().placement.get_or_insert_default();
+        placement.constraints = Some(vec!["node.labels.dsik==ssd".to_owned()]);
+    });
+    world.run();
+    for node in ["n1", "n2", "n3"] {
+        world.give_volume(node);
+    }
+    assert_eq!(fewest_serving(&mut world), 3);
+}
+
+#[test]
+fn in_a_full_subnet_the_successor_gets_the_old_address() {
+    let mut world = three_nodes();
+    world.network("small", "10.0.9.0/29");
+    world.service("web", 8, &["small"], |_| {});
+    world.run();
+    let fitting = world.running("web").len();
+    world.scale("web", i64::try_from(fitting).unwrap());
+    world.run();
+    world.update("web");
+    assert_eq!(fewest_serving(&mut world), fitting - 1);
+    assert_eq!(status(&world).0, UpdateState::Completed);
+}
+
+#[test]
+fn no_task_waits_for_a_handover_that_an_older_manager_would_misread() {
+    let mut world = service(1, |_| {});
+    world.set_node("n3", |node| {
+        node.role = Role::Manager;
+        node.manager_addr = Some("192.0.2.3:2377".to_owned());
+        node.description.as_mut().unwrap().knows_handover = false;
+    });
+    world.update("web");
+    assert_eq!(made(&mut world).replaces, None);
+    fewest_serving(&mut world);
+    assert_eq!(status(&world).0, UpdateState::Completed);
+}
