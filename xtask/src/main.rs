@@ -171,7 +171,7 @@ enum Task {
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency`, `peers` or `nat`, of `runtime` `pull`, `spread`, `start`,
-        /// `bundle`, `run`, `memory`, `move`, `build`, `project` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
+        /// `bundle`, `run`, `memory`, `move`, `build`, `project`, `update` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
         /// `apps`, `nodes`, `rates` or `syns`, of `databases` `queries`, `switchover`, `wake` or `connect`
         part: Option<String>,
         /// Also write the results to this file
@@ -196,7 +196,7 @@ enum Task {
         /// or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
-        /// Of `footprint` or `databases`: measure this program instead of building one
+        /// Of `footprint`, `databases`, `dns` or `runtime`: measure this program instead of building one
         #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,
     },

@@ -14,6 +14,7 @@ mod release;
 mod run;
 mod spread;
 mod start;
+mod update;
 
 use crate::report::Row;
 pub(crate) use bundle::{Runner, run_here as run_bundle};
@@ -41,6 +42,8 @@ pub(crate) enum Part {
     Build,
     /// A project with 1,000 mounted files is deployed
     Project,
+    /// A single task is updated to an image whose pull takes 20 s
+    Update,
 }
 
 /// Runs all parts, or one.
@@ -77,6 +80,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Project) {
         rows.extend(project::rows(runs)?);
+    }
+    if wanted(Part::Update) {
+        rows.extend(update::rows(runs)?);
     }
     Ok(rows)
 }

@@ -19,6 +19,11 @@ pub(super) struct Registry {
 
 impl Registry {
     pub(super) fn start(cluster: &Cluster) -> anyhow::Result<Registry> {
+        Registry::with_image(cluster, &image::archive()?)
+    }
+
+    /// The same with another image, in the format of `docker save`.
+    pub(super) fn with_image(cluster: &Cluster, saved: &[u8]) -> anyhow::Result<Registry> {
         let host = address(Segment::Clients, 0).0;
         let path_of = |name: &str| cluster.directory().join(format!("registry.{name}"));
         let (config, log) = (path_of("yml"), path_of("log"));
@@ -39,7 +44,7 @@ impl Registry {
         })?;
         let registry = Registry { image: format!("{address}/{}", image::NAME), address, log };
         let archive = path_of("tar");
-        fs::write(&archive, image::archive()?)?;
+        fs::write(&archive, saved)?;
         let mut skopeo = cluster.client(0).command("skopeo");
         skopeo.args(["--insecure-policy", "copy", "--quiet", "--dest-tls-verify=false"]);
         skopeo.arg(format!("docker-archive:{}", archive.display()));
