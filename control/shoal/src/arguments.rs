@@ -383,7 +383,7 @@ pub(crate) struct RegistryArguments {
     #[arg(long = "registry-mirror", value_name = "URL")]
     mirrors: Vec<Mirror>,
     /// Allow plain HTTP and unverified certificates for a registry: HOST[:PORT] or a CIDR range.
-    /// Always allowed for registries on this host
+    /// Always allowed for localhost and loopback addresses
     #[arg(long = "insecure-registry", value_name = "REGISTRY")]
     insecure: Vec<InsecureRegistry>,
     /// Set the max concurrent downloads for each pull

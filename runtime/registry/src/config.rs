@@ -1,7 +1,6 @@
 //! Settings for registries, named as in dockerd.
 
 use std::fmt;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -23,7 +22,7 @@ pub struct RegistryConfig {
     /// Mirrors of Docker Hub, tried in this order before Docker Hub itself (`--registry-mirror`).
     pub mirrors: Vec<Mirror>,
     /// Registries whose certificates are not checked, and that may use plain HTTP
-    /// (`--insecure-registry`). Registries on this host always may.
+    /// (`--insecure-registry`). `localhost` and loopback addresses always may.
     pub insecure: Vec<InsecureRegistry>,
     /// Directory that contains a directory of certificates for each registry.
     pub certificates: PathBuf,
@@ -138,17 +137,6 @@ impl fmt::Display for InsecureRegistry {
     }
 }
 
-impl RegistryConfig {
-    /// Whether a registry needs no trusted certificate. `addresses` are those of its host.
-    pub(crate) fn allows_insecure(&self, registry: &str, addresses: &[IpAddr]) -> bool {
-        addresses.iter().any(IpAddr::is_loopback)
-            || self.insecure.iter().any(|one| match one {
-                InsecureRegistry::Host(host) => host == registry,
-                InsecureRegistry::Network(net) => addresses.iter().any(|ip| net.contains(*ip)),
-            })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -167,17 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn insecure_registries_are_known_by_name_or_address() {
-        let config = RegistryConfig {
-            insecure: ["reg.example:5000", "10.1.0.0/16"].map(|t| t.parse().unwrap()).to_vec(),
-            ..RegistryConfig::default()
-        };
-        let ip = |text: &str| [text.parse().unwrap()];
-        assert!(config.allows_insecure("reg.example:5000", &[]));
-        assert!(!config.allows_insecure("reg.example", &[]));
-        assert!(config.allows_insecure("other", &ip("10.1.2.3")));
-        assert!(!config.allows_insecure("other", &ip("10.2.2.3")));
-        assert!(config.allows_insecure("any", &ip("127.0.0.7")));
+    fn an_insecure_registry_is_a_host_or_a_prefix() {
         assert!("10.1.0.0/99".parse::<InsecureRegistry>().is_err());
         assert!("a b".parse::<InsecureRegistry>().is_err());
     }

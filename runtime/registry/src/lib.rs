@@ -29,6 +29,7 @@ mod session;
 #[cfg(feature = "testing")]
 pub mod testregistry;
 mod tls;
+mod trust;
 mod upload;
 
 pub use client::{client_builder, is_local};

@@ -2,7 +2,7 @@
 //! allowed.
 
 use shoal_common::boxed;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use crate::error::RegistryError;
 use crate::manifest::{self, Distribution};
 use crate::session::{Endpoint, Session};
 use crate::tls;
+use crate::trust::Trust;
 
 /// Docker Hub in image names, its host, and the one that is searched.
 pub(crate) const DOCKER_HUB: &str = "docker.io";
@@ -168,7 +169,13 @@ impl Registries {
     ) -> Result<Vec<Endpoint>, RegistryError> {
         if registry == DOCKER_HUB {
             let url = url("https", DOCKER_HUB_SEARCH).ok_or_else(|| invalid_host(registry))?;
-            return Ok(vec![self.endpoint(registry, url, true, false, Some(READ_TIMEOUT))?]);
+            return Ok(vec![self.endpoint(
+                registry,
+                url,
+                &Trust::Verified,
+                false,
+                Some(READ_TIMEOUT),
+            )?]);
         }
         self.endpoints(registry, Some(READ_TIMEOUT)).await
     }
@@ -182,30 +189,39 @@ impl Registries {
         if registry == DOCKER_HUB {
             for mirror in &self.config().mirrors {
                 let host = authority(&mirror.0);
-                let check = !self.is_insecure(&host).await;
-                found.push(self.endpoint(&host, mirror.0.clone(), check, true, read_timeout)?);
+                let trust = self.trust(&host).await?;
+                found.push(self.endpoint(&host, mirror.0.clone(), &trust, true, read_timeout)?);
             }
             let url = url("https", DOCKER_HUB_HOST).ok_or_else(|| invalid_host(registry))?;
-            found.push(self.endpoint(registry, url, true, false, read_timeout)?);
+            found.push(self.endpoint(registry, url, &Trust::Verified, false, read_timeout)?);
             return Ok(found);
         }
-        let insecure = self.is_insecure(registry).await;
+        let trust = self.trust(registry).await?;
+        let insecure = trust != Trust::Verified;
         for scheme in if insecure { &["https", "http"][..] } else { &["https"] } {
             let url = url(scheme, registry).ok_or_else(|| invalid_host(registry))?;
-            found.push(self.endpoint(registry, url, !insecure, false, read_timeout)?);
+            found.push(self.endpoint(registry, url, &trust, false, read_timeout)?);
         }
         Ok(found)
     }
 
-    async fn is_insecure(&self, registry: &str) -> bool {
-        self.config().allows_insecure(registry, &addresses(registry).await)
+    async fn trust(&self, registry: &str) -> Result<Trust, RegistryError> {
+        let config = self.config();
+        let url = url("https", registry).ok_or_else(|| invalid_host(registry))?;
+        let host = url.host_str().ok_or_else(|| invalid_host(registry))?;
+        let trust = match Trust::by_name(&config.insecure, registry, host) {
+            Some(trust) => trust,
+            None => Trust::by_addresses(&config.insecure, addresses(host).await),
+        };
+        tracing::debug!(registry, ?trust, "decided whether a registry needs verified TLS");
+        Ok(trust)
     }
 
     fn endpoint(
         &self,
         registry: &str,
         base: Url,
-        check: bool,
+        trust: &Trust,
         mirror: bool,
         read_timeout: Option<Duration>,
     ) -> Result<Endpoint, RegistryError> {
@@ -215,7 +231,7 @@ impl Registries {
             path: directory.join(registry).display().to_string(),
             reason: e.to_string(),
         };
-        let tls = tls::config(certificates::read(directory, registry)?, check);
+        let tls = tls::config(certificates::read(directory, registry)?, *trust == Trust::Verified);
         let host = base.host_str().unwrap_or_default();
         // The module `redirect` follows redirects.
         let mut builder = client_builder(host, tls.map_err(|e| unusable(&e))?)
@@ -224,7 +240,11 @@ impl Registries {
         if let Some(limit) = read_timeout {
             builder = builder.read_timeout(limit);
         }
-        if !is_local(host) {
+        if let Trust::InsecureAt(addresses) = trust {
+            // Port 0 stands for the URL's port. A proxy would resolve the name again.
+            let sockets = Vec::from_iter(addresses.iter().map(|ip| SocketAddr::new(*ip, 0)));
+            builder = builder.resolve_to_addrs(host, &sockets).no_proxy();
+        } else if !is_local(host) {
             let except = config.no_proxy.as_deref().and_then(NoProxy::from_string);
             let proxies = [(&config.http_proxy, false), (&config.https_proxy, true)];
             for (proxy, tls) in proxies {
@@ -275,12 +295,7 @@ fn registry_of(server: &str) -> String {
 }
 
 /// Addresses of a registry's host. Empty if its name cannot be resolved.
-async fn addresses(registry: &str) -> Vec<IpAddr> {
-    let Some(url) = url("https", registry) else { return Vec::new() };
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-    if let Ok(ip) = host.parse() {
-        return vec![ip];
-    }
+async fn addresses(host: &str) -> Vec<IpAddr> {
     match timeout(LOOKUP_TIMEOUT, lookup_host((host, 0))).await {
         Ok(Ok(found)) => found.map(|address| address.ip()).collect(),
         _ => Vec::new(),
@@ -304,9 +319,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn hosts_are_known_by_their_addresses() {
-        assert!(addresses("127.0.0.1:5000").await[0].is_loopback());
-        assert!(addresses("[::1]:5000").await[0].is_loopback());
+    async fn an_exempt_address_is_used_without_a_second_lookup_or_a_proxy() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let http_proxy = Some(format!("http://{}", proxy.local_addr().unwrap()));
+        let registries = Registries::new(RegistryConfig { http_proxy, ..Default::default() });
+        let name = format!("registry.invalid:{}", address.port());
+        let trust = Trust::InsecureAt(vec![address.ip()]);
+        let base = url("http", &name).unwrap();
+        let endpoint = registries.endpoint(&name, base.clone(), &trust, false, None).unwrap();
+        tokio::select! {
+            accepted = listener.accept() => assert!(accepted.is_ok()),
+            _ = proxy.accept() => panic!("the request went to the proxy"),
+            response = endpoint.http.get(base).send() => panic!("{response:?}"),
+        }
+    }
+
+    #[test]
+    fn only_localhost_and_loopback_addresses_are_local() {
         assert!(is_local("localhost") && is_local("[::1]") && !is_local("10.0.0.1"));
     }
 
