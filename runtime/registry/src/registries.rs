@@ -48,8 +48,10 @@ impl Registries {
         self.config.read().clone()
     }
 
-    /// Changes how registries are reached by requests from now on.
+    /// Changes how registries are reached by requests from now on. They also read the host's CA
+    /// certificates again.
     pub fn set_config(&self, config: RegistryConfig) {
+        tls::forget_system_roots();
         *self.config.write() = Arc::new(config);
     }
 

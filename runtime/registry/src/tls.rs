@@ -1,8 +1,9 @@
 //! TLS to one registry: the system's CA certificates and the registry's own are trusted, or nothing
 //! is verified if the operator configured that.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
@@ -58,10 +59,16 @@ pub fn tls_trusting(authorities: Vec<CertificateDer<'static>>) -> Result<ClientC
     config(Certificates { authorities, own: Vec::new() }, true)
 }
 
-/// The host's trusted CA certificates, read once: this takes some milliseconds.
-fn system_roots() -> &'static RootCertStore {
-    static ROOTS: OnceLock<RootCertStore> = OnceLock::new();
-    ROOTS.get_or_init(|| {
+/// The host's trusted CA certificates. Reading them takes some milliseconds.
+static SYSTEM_ROOTS: Mutex<Option<RootCertStore>> = Mutex::new(None);
+
+/// Makes the next client read the host's CA certificates again.
+pub(crate) fn forget_system_roots() {
+    *SYSTEM_ROOTS.lock() = None;
+}
+
+fn system_roots() -> RootCertStore {
+    let read = || {
         let found = rustls_native_certs::load_native_certs();
         for error in &found.errors {
             tracing::warn!("cannot read a trusted CA certificate of this host: {error}");
@@ -69,7 +76,8 @@ fn system_roots() -> &'static RootCertStore {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(found.certs);
         roots
-    })
+    };
+    SYSTEM_ROOTS.lock().get_or_insert_with(read).clone()
 }
 
 #[derive(Debug)]
@@ -84,7 +92,7 @@ struct Verifier {
 
 impl Verifier {
     fn new(certificates: &Certificates, provider: &Arc<CryptoProvider>) -> Result<Verifier, Error> {
-        let mut roots = system_roots().clone();
+        let mut roots = system_roots();
         roots.add_parsable_certificates(certificates.authorities.iter().cloned());
         let inner = match !roots.is_empty() {
             true => {

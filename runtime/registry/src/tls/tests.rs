@@ -134,3 +134,21 @@ fn an_insecure_registry_may_have_a_certificate_of_version_1() {
         assert_eq!(done.is_err(), check, "{done:?}");
     }
 }
+
+#[test]
+fn a_reload_reads_the_hosts_authorities_again() {
+    // Other tests share the host's roots, so this CA needs a name of its own.
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(rcgen::DnType::CommonName, "removed from the host");
+    let removed = CertifiedIssuer::self_signed(params, key()).unwrap();
+    let mut roots = system_roots();
+    roots.add(removed.der().clone()).unwrap();
+    *SYSTEM_ROOTS.lock() = Some(roots);
+    let connect =
+        || handshake(tls_trusting(Vec::new()).unwrap(), server(signed(&removed, NAME), None));
+    connect().unwrap();
+    let config = crate::RegistryConfig::default();
+    crate::Registries::new(config.clone()).set_config(config);
+    assert_eq!(connect(), Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)));
+}
