@@ -17,6 +17,7 @@ mod credentials;
 mod documents;
 mod error;
 mod flights;
+mod lookups;
 mod manifest;
 mod platform;
 mod progress;

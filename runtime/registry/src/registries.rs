@@ -4,9 +4,9 @@
 use shoal_common::boxed;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use reqwest::{Method, NoProxy, Proxy, Url, header};
 use shoal_images::Reference;
 use tokio::net::lookup_host;
@@ -17,6 +17,7 @@ use crate::client::{client_builder, is_local};
 use crate::config::RegistryConfig;
 use crate::credentials::Credentials;
 use crate::error::RegistryError;
+use crate::lookups::Lookups;
 use crate::manifest::{self, Distribution};
 use crate::session::{Endpoint, Session};
 use crate::tls;
@@ -35,12 +36,13 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct Registries {
     config: Arc<RwLock<Arc<RegistryConfig>>>,
+    lookups: Arc<Mutex<Lookups>>,
 }
 
 impl Registries {
     /// Creates a client. It connects to no registry before a request.
     pub fn new(config: RegistryConfig) -> Registries {
-        Registries { config: Arc::new(RwLock::new(Arc::new(config))) }
+        Registries { config: Arc::new(RwLock::new(Arc::new(config))), lookups: Arc::default() }
     }
 
     /// How registries are reached.
@@ -65,14 +67,58 @@ impl Registries {
         image: &Reference,
         credentials: &Credentials,
     ) -> Result<Distribution, RegistryError> {
+        let result = self.inspect_anywhere(image, credentials).await;
+        let mut lookups = self.lookups.lock();
+        match &result {
+            Ok(found) => lookups.handle_success(image, found),
+            Err(error) => lookups.handle_failure(image, error.to_string(), Instant::now()),
+        }
+        result
+    }
+
+    /// The cause, if the last [`inspect`](Self::inspect) of this name failed a moment ago.
+    pub fn recent_failure(&self, image: &Reference) -> Option<String> {
+        self.lookups.lock().failure(image, Instant::now())
+    }
+
+    async fn inspect_anywhere(
+        &self,
+        image: &Reference,
+        credentials: &Credentials,
+    ) -> Result<Distribution, RegistryError> {
         let mut last = None;
         for session in self.sessions(image, credentials).await? {
-            match manifest::inspect(&session, image).await {
+            match self.inspect_at(&session, image).await {
                 Err(e) if try_next(&session, &e) => last = Some(e),
                 result => return result,
             }
         }
         Err(last.unwrap_or_else(|| invalid_host(image.registry())))
+    }
+
+    /// Fetches only an unknown manifest, because Docker Hub counts `GET` as a pull, but not `HEAD`.
+    async fn inspect_at(
+        &self,
+        session: &Session,
+        image: &Reference,
+    ) -> Result<Distribution, RegistryError> {
+        match manifest::digest(session, image).await {
+            Ok(current) => {
+                let digest = image.digest.clone().or(current);
+                let known = digest.and_then(|digest| self.lookups.lock().manifest(image, &digest));
+                if let Some(known) = known {
+                    return Ok(known);
+                }
+            }
+            Err(
+                error @ (RegistryError::Unreachable { .. } | RegistryError::RateLimited { .. }),
+            ) => {
+                return Err(error);
+            }
+            // Some registries reject `HEAD`, and only the response to `GET` has an explanation.
+            Err(error) => tracing::debug!(%image, %error, "HEAD failed, so trying GET"),
+        }
+        manifest::inspect(session, image).await
     }
 
     /// The configuration of an image for this host's platform. No layer is fetched.

@@ -3,5 +3,6 @@
 
 mod common;
 mod faults;
+mod lookups;
 mod mock;
 mod real;
