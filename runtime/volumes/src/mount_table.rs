@@ -46,9 +46,15 @@ impl MountTable {
         let shared = self.0.iter().filter(|mount| is_on_network(mount));
         // A service cannot name a path that is not UTF-8.
         let points = shared.filter_map(|mount| mount.point.to_str());
-        let of_host = points.filter(|point| !point.ends_with(crate::record::DATA));
+        let of_host = points.filter(|point| !is_volume(Path::new(point)));
         of_host.take(MAX_REPORTED).map(str::to_owned).collect()
     }
+}
+
+/// Whether this is `volumes/NAME/_data`, where Shoal and Docker mount a volume.
+fn is_volume(point: &Path) -> bool {
+    point.ends_with(crate::record::DATA)
+        && point.ancestors().nth(2).is_some_and(|root| root.ends_with("volumes"))
 }
 
 fn is_on_network(mount: &MountEntry) -> bool {
@@ -72,5 +78,15 @@ mod tests {
             [true, false, false, false]
         );
         assert_eq!(mounts.shared_points(), ["/mnt/all hosts"]);
+    }
+
+    #[test]
+    fn a_mount_whose_name_ends_like_a_volumes_is_reported() {
+        let mounts = MountTable(Mounts::parse(
+            "30 27 0:5 / /mnt/nfs_data rw - nfs a:/a rw\n\
+             31 27 0:6 / /srv/site/_data rw - nfs a:/b rw\n\
+             32 27 0:7 / /var/lib/shoal/volumes/db/_data rw - nfs a:/c rw\n",
+        ));
+        assert_eq!(mounts.shared_points(), ["/mnt/nfs_data", "/srv/site/_data"]);
     }
 }
