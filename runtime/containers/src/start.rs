@@ -259,6 +259,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
         true => shared.images.prepare_temporary(&image, &spec.id)?,
         false => shared.images.prepare(&image, &spec.id)?,
     };
+    shoal_images::complete_root(&rootfs)?;
     check_targets(spec, &rootfs)?;
     let mut volumes = volumes::attach(&shared.volumes, dirs, spec, &rootfs)?;
     volumes.extend(image_mounts::attach(&shared.images, dirs, spec)?);

@@ -17,6 +17,7 @@ use crate::cancel::Cancel;
 use crate::error::{ImageError, IoContext};
 use crate::index::Image;
 use crate::pack::capability;
+use crate::skeleton::{MTAB, is_supplied};
 use crate::snapshot::Snapshot;
 use crate::store::ImageStore;
 use crate::walk::{directory_below, file_in, names, walk};
@@ -98,7 +99,8 @@ impl ImageStore {
         let counted = walk(&upper, cancel, |found| {
             let metadata = found.metadata;
             let linked = metadata.nlink() > 1 && links.len() < MAX_LINKS;
-            if !metadata.is_dir() && (!linked || links.insert(metadata.ino())) {
+            let is_mtab = metadata.is_symlink() && found.path == Path::new(MTAB);
+            if !metadata.is_dir() && !is_mtab && (!linked || links.insert(metadata.ino())) {
                 bytes = bytes.saturating_add(metadata.len());
             }
             // One container must not make the sizes of all fail.
@@ -170,6 +172,7 @@ impl Comparison {
                     continue;
                 }
                 match before {
+                    _ if is_supplied(&path, &file, before.as_ref())? => {}
                     None if is_mount_point(&path, &metadata) => {}
                     None => self.note(path.clone(), ChangeKind::Added)?,
                     Some(before) if differ(&before, &file, &metadata)? => {

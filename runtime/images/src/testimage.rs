@@ -89,6 +89,13 @@ pub fn parts(config: Value, layer: &[u8]) -> io::Result<(Vec<u8>, Vec<u8>)> {
     Ok((configuration(config, &[layer.to_vec()]), gzip.finish()?))
 }
 
+/// A layer with one symbolic link. `path` has no leading slash.
+pub fn link_layer(path: &str, target: &str) -> io::Result<Vec<u8>> {
+    let mut tar = Builder::new(Vec::new());
+    special(&mut tar, path, EntryType::Symlink, 0o777, target)?;
+    tar.into_inner()
+}
+
 /// A layer with a small root file system around busybox.
 pub fn busybox_layer(busybox: &Path, extra_files: &[(&str, &[u8], u32)]) -> io::Result<Vec<u8>> {
     let mut tar = Builder::new(Vec::new());

@@ -17,6 +17,7 @@ use tar::{Builder, EntryType, Header};
 use crate::acl::{ACCESS, DEFAULT};
 use crate::confine::Root;
 use crate::layer::{OPAQUE, WHITEOUT};
+use crate::skeleton::is_mtab_link;
 
 /// Maximum size of an extended attribute, and of the list of their names (`XATTR_SIZE_MAX` and
 /// `XATTR_LIST_MAX` in limits.h).
@@ -47,7 +48,7 @@ pub(crate) fn write(upper: &Path, out: impl Write) -> io::Result<u64> {
                 file => File::from(file?),
             };
             let path = path.join(&name);
-            if layer.add(&file, &path)? {
+            if !is_mtab_link(&path, &file) && layer.add(&file, &path)? {
                 directories.push(path);
             }
         }

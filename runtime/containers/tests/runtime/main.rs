@@ -12,5 +12,6 @@ mod inspection;
 mod life;
 mod oom;
 mod probes;
+mod roots;
 mod survival;
 mod volumes;

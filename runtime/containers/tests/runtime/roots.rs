@@ -1,0 +1,61 @@
+//! Tests that an image's links and volumes cannot redirect the runtime's writes and mounts.
+#![expect(clippy::unwrap_used, reason = "a test ends at the first surprise")]
+
+use std::fs;
+use std::path::Path;
+
+use crate::common::{Home, run_to_end, script};
+use serde_json::{Value, json};
+use shoal_containers::ContainerSpec;
+use shoal_images::testimage::{busybox_layer, docker_archive, link_layer};
+
+/// Loads busybox with one more link, and returns the image's name.
+fn image_with_link(home: &Home, config: Value, path: &str, target: &str) -> String {
+    let base = busybox_layer(Path::new("/bin/busybox"), &[]).unwrap();
+    let layers = [base, link_layer(path, target).unwrap()];
+    home.images.load(docker_archive("linked:1", config, &layers).unwrap().as_slice()).unwrap();
+    "linked:1".to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_at_dev_does_not_lead_the_runtime_out_of_the_root() {
+    let home = Home::new();
+    let runtime = home.runtime().await;
+    let outside = home.dir.path().join("outside");
+    fs::create_dir(&outside).unwrap();
+    fs::write(outside.join("ptmx"), "kept").unwrap();
+    let target = outside.to_str().unwrap();
+    for name in ["dev", "proc", "sys"] {
+        // With this working directory, the link's target exists in the container too.
+        let image = image_with_link(&home, json!({ "WorkingDir": target }), name, target);
+        let spec = ContainerSpec { image, ..script(name, "test -c /dev/null -a -L /dev/fd") };
+        assert_eq!(run_to_end(&runtime, spec).await.0, 0, "{name}");
+        assert_eq!(fs::read_dir(&outside).unwrap().count(), 1);
+        assert_eq!(fs::read_to_string(outside.join("ptmx")).unwrap(), "kept");
+        let changes = runtime.changes(name).await.unwrap();
+        assert!(changes.iter().all(|change| outside.starts_with(&change.path)), "{changes:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_container_has_an_mtab_that_is_not_among_its_changes() {
+    let home = Home::new();
+    let runtime = home.runtime().await;
+    let spec =
+        ContainerSpec { read_only: true, ..script("reads", "grep -c '^proc /proc ' /etc/mtab") };
+    assert_eq!(run_to_end(&runtime, spec).await.1, "1\n");
+    assert_eq!(runtime.changes("reads").await.unwrap(), []);
+    assert_eq!(runtime.sizes("reads").await.unwrap().rw, 0);
+    let commit = shoal_images::Commit {
+        container: runtime.inspect("reads").unwrap().id,
+        parent: crate::common::IMAGE.to_owned(),
+        config: json!({}),
+        ..Default::default()
+    };
+    let committed = home.images.resolve(&home.images.commit_container(&commit).unwrap()).unwrap();
+    let layers = home.images.layer_directories(&committed);
+    assert!(layers.iter().all(|layer| !layer.join("etc/mtab").is_symlink()));
+    run_to_end(&runtime, script("writes", "ln -sf /other /etc/mtab")).await;
+    let changes = runtime.changes("writes").await.unwrap();
+    assert_eq!(changes.last().unwrap().path, Path::new("/etc/mtab"));
+}
