@@ -56,6 +56,7 @@ mod lost_shim;
 mod memory;
 mod monitor;
 mod mount;
+mod mount_targets;
 mod namespaces;
 mod network_files;
 mod oci;

@@ -190,9 +190,13 @@ pub(crate) fn check(mounts: &[Mount]) -> Result<(), RuntimeError> {
         if !target.is_absolute() || target.parent().is_none() {
             return invalid(format!("target {target:?} must be an absolute path below /"));
         }
-        let proc = Path::new("/proc");
-        let replaceable = || REPLACEABLE.iter().any(|file| Path::new(file) == target);
-        if target != proc && target.starts_with(proc) && !replaceable() {
+        // Another container could swap links in it while libcontainer creates the device nodes.
+        if matches!(mount, Mount::Volume(volume) if !volume.name.is_empty())
+            && target == Path::new("/dev")
+        {
+            return invalid("a named volume cannot replace /dev: use a bind mount".to_owned());
+        }
+        if is_inside_proc(target) {
             return invalid(format!("{target:?} cannot be mounted because it is inside /proc"));
         }
         if let Mount::Bind { source, .. } = mount
@@ -209,6 +213,14 @@ pub(crate) fn check(mounts: &[Mount]) -> Result<(), RuntimeError> {
             .map_err(|reason| RuntimeError::Mount { kind, reason })?;
     }
     Ok(())
+}
+
+/// Whether a path is in the part of `/proc` that no mount may cover.
+pub(crate) fn is_inside_proc(path: &Path) -> bool {
+    let proc = Path::new("/proc");
+    path != proc
+        && path.starts_with(proc)
+        && !REPLACEABLE.iter().any(|file| Path::new(file) == path)
 }
 
 /// Runs a file system operation on a host path with a time limit. The file system may not respond

@@ -19,7 +19,7 @@ use crate::mount::{Mount, on_host};
 use crate::spec::ContainerSpec;
 
 /// Maximum number of links that are followed from one path (the kernel's limit).
-const MAX_LINKS: usize = 40;
+pub(crate) const MAX_LINKS: usize = 40;
 
 /// Paths of the files on the host, in the directory `data`, and in the container. `rootfs` is the
 /// container's mounted root. `volumes` has the path of each volume and image, by its index in the
@@ -79,7 +79,7 @@ fn target(
 
 /// The content of the symbolic link at a path below `root`. Other links in the path are resolved
 /// within `root`. `None` if another kind of file is there.
-fn link_at(root: &Path, path: &Path) -> Result<Option<PathBuf>, Errno> {
+pub(crate) fn link_at(root: &Path, path: &Path) -> Result<Option<PathBuf>, Errno> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let root = open(root, flags | OFlags::DIRECTORY, Mode::empty())?;
     let flags = flags | OFlags::NOFOLLOW;

@@ -36,6 +36,7 @@ use crate::limits;
 use crate::memory;
 use crate::monitor;
 use crate::mount;
+use crate::mount_targets;
 use crate::namespaces;
 use crate::network_files::network_files;
 use crate::oci;
@@ -314,7 +315,10 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
             .map_err(|reason| RuntimeError::Invalid { field: "seccomp profile", reason })?;
         write_atomic(&file, &program)?;
     }
-    write_json(&dirs.bundle.join("config.json"), &edits.added_to(oci::config(&parts)))?;
+    let config = edits.added_to(oci::config(&parts));
+    let late_binds = late_binds(spec, joined);
+    mount_targets::check(&rootfs, &config, &late_binds)?;
+    write_json(&dirs.bundle.join("config.json"), &config)?;
     let text = |words: &[std::ffi::OsString]| {
         words.iter().map(|w| w.to_string_lossy().into_owned()).collect::<Vec<_>>()
     };
@@ -336,7 +340,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
         exec_command: text(&shared.config.exec_command),
         open_files: shared.config.open_files,
         propagation_changes: propagation_changes(&spec.mounts)?,
-        late_binds: late_binds(spec, joined),
+        late_binds,
         device_filter: unified.then(|| device_filter(&devices.rules)),
         limits,
         shares_pids: spec.pid != Namespace::Own,

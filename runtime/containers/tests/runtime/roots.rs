@@ -59,3 +59,22 @@ async fn a_container_has_an_mtab_that_is_not_among_its_changes() {
     let changes = runtime.changes("writes").await.unwrap();
     assert_eq!(changes.last().unwrap().path, Path::new("/etc/mtab"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_image_cannot_place_a_mount_in_proc_or_over_the_root() {
+    let home = Home::new();
+    let runtime = home.runtime().await;
+    for [volume, link, target] in [
+        ["/proc/sys/kernel", "unused", "/tmp"],
+        ["/proc", "unused", "/tmp"],
+        ["/data/kernel", "data", "/proc/sys"],
+        ["/data", "data", "/"],
+        ["/data", "etc/hostname", "/proc/version"],
+    ] {
+        let image = image_with_link(&home, json!({ "Volumes": { volume: {} } }), link, target);
+        let id = runtime.create(ContainerSpec { image, ..script("bad", "true") }).await.unwrap().id;
+        let error = runtime.start(&id).await.unwrap_err().to_string();
+        assert!(error.contains("cannot be mounted because"), "{volume} {target}: {error}");
+        runtime.remove(&id, true).await.unwrap();
+    }
+}
