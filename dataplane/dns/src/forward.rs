@@ -2,28 +2,27 @@
 //! service.
 //!
 //! Queries and responses are passed on as they are, over the client's transport. Resolvers are
-//! queried one after the other, as by the C library: the first may know names that the others do
-//! not. Names of some domains can have resolvers of their own ([`DomainResolver`]).
+//! queried in order, except those that have stopped responding. Names of some domains can have
+//! resolvers of their own ([`DomainResolver`]).
+mod failover;
+mod resolver;
+mod transport;
+
 use crate::{cache::Cache, name, query::Query, relayed};
-use hickory_proto::op::ResponseCode;
-use hickory_server::net::xfer::Protocol;
 use parking_lot::Mutex;
+use resolver::Resolver;
 use std::{
     fmt, io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     str::FromStr,
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{TcpSocket, UdpSocket},
-    sync::Semaphore,
-    time::timeout,
-};
+use tokio::{net::TcpSocket, sync::Semaphore, time::timeout};
+use transport::Network;
 
-/// Maximum number of queries that wait for a resolver, for each [`Forwarder`]. Each has a socket.
-/// Others wait for their turn.
+/// Maximum number of queries that wait for a resolver, for each [`Forwarder`]. Each has a socket
+/// for every resolver that it waits for. Others wait for their turn.
 pub const MAX_FORWARDED_QUERIES: usize = 1_024;
 /// The same for one container, so that its queries do not delay those of all others.
 pub const MAX_CONTAINER_QUERIES: usize = 256;
@@ -31,10 +30,6 @@ pub const MAX_CONTAINER_QUERIES: usize = 256;
 const MAX_RESOLVERS: usize = 3;
 /// Timeout of a query to a resolver, and for a query's turn (Docker's).
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// How often a query over UDP is repeated until then. Packets may be lost.
-const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Longest response that is read over UDP, bytes. Some resolvers exceed the client's limit.
-const MAX_UDP_RESPONSE: usize = 8_192;
 
 /// Port of DNS (RFC 1035).
 const DNS_PORT: u16 = 53;
@@ -91,11 +86,10 @@ pub trait SocketFactory: fmt::Debug + Send + Sync + 'static {
 /// service has resolvers of its own.
 #[derive(Debug)]
 pub struct Forwarder {
-    resolvers: Vec<SocketAddr>,
+    resolvers: Vec<Resolver<Network>>,
     /// Domains with resolvers of their own.
-    domains: Vec<(String, Vec<SocketAddr>)>,
-    /// `None`: the host's namespace.
-    sockets: Option<Arc<dyn SocketFactory>>,
+    domains: Vec<(String, Vec<Resolver<Network>>)>,
+    network: Network,
     permits: Semaphore,
     cache: Mutex<Cache>,
 }
@@ -103,34 +97,40 @@ pub struct Forwarder {
 impl Forwarder {
     /// Queries the first three of `resolvers` from the host's namespace.
     pub fn new(resolvers: &[SocketAddr]) -> Forwarder {
+        Forwarder::over(Network { sockets: None }, resolvers)
+    }
+
+    fn over(network: Network, resolvers: &[SocketAddr]) -> Forwarder {
+        let used = resolvers.iter().take(MAX_RESOLVERS);
         Forwarder {
-            resolvers: resolvers.iter().take(MAX_RESOLVERS).copied().collect(),
+            resolvers: used.map(|address| Resolver::new(network.clone(), *address)).collect(),
             domains: Vec::new(),
-            sockets: None,
+            network,
             permits: Semaphore::new(MAX_FORWARDED_QUERIES),
             cache: Mutex::default(),
         }
     }
 
-    /// The same from a container's namespace, where `sockets` opens the sockets. The container's
+    /// Queries them from a container's namespace, where `sockets` opens the sockets. The container's
     /// resolvers may be reachable only there.
     pub fn with_sockets(sockets: Arc<dyn SocketFactory>, resolvers: &[SocketAddr]) -> Forwarder {
-        Forwarder { sockets: Some(sockets), ..Forwarder::new(resolvers) }
+        Forwarder::over(Network { sockets: Some(sockets) }, resolvers)
     }
 
     /// Queries these resolvers for the names of their domains, and no others.
     pub fn for_domains(mut self, resolvers: &[DomainResolver]) -> Forwarder {
         for DomainResolver { domain, resolver } in resolvers {
+            let resolver = Resolver::new(self.network.clone(), *resolver);
             match self.domains.iter_mut().find(|(known, _)| known == domain) {
-                Some((_, all)) => all.push(*resolver),
-                None => self.domains.push((domain.clone(), vec![*resolver])),
+                Some((_, all)) => all.push(resolver),
+                None => self.domains.push((domain.clone(), vec![resolver])),
             }
         }
         self
     }
 
     /// The resolvers for a query: those of the longest domain that its name is in.
-    fn resolvers(&self, query: &Query) -> &[SocketAddr] {
+    fn resolvers(&self, query: &Query) -> &[Resolver<Network>] {
         let name = query.text().unwrap_or_default();
         let contains = |domain: &str| {
             let before = name.strip_suffix(domain);
@@ -157,102 +157,13 @@ impl Forwarder {
     pub(crate) async fn ask(&self, query: &Query, permits: &Semaphore) -> Option<Vec<u8>> {
         let turn = async { (permits.acquire().await, self.permits.acquire().await) };
         let _turn = timeout(TIMEOUT, turn).await.ok()?;
-        let mut failure = None;
-        for resolver in self.resolvers(query) {
-            match self.exchange(*resolver, query).await {
-                Ok(response) => match relayed::header(&response)?.response_code {
-                    // Another resolver may know more.
-                    ResponseCode::ServFail | ResponseCode::Refused => failure = Some(response),
-                    _ => {
-                        if let Some(key) = query.cache_key() {
-                            self.cache.lock().put(key, &response, Instant::now());
-                        }
-                        return Some(response);
-                    }
-                },
-                Err(error) => tracing::debug!(%resolver, %error, "a resolver did not answer"),
-            }
+        let outcome = failover::ask(self.resolvers(query), query).await?;
+        if outcome.may_be_cached
+            && let Some(key) = query.cache_key()
+        {
+            self.cache.lock().put(key, &outcome.response, Instant::now());
         }
-        failure
-    }
-
-    async fn exchange(&self, resolver: SocketAddr, query: &Query) -> io::Result<Vec<u8>> {
-        // Another id than the client's, since clients can guess those of each other.
-        let id: u16 = rand::random();
-        let mut message = query.message().to_vec();
-        message[..2].copy_from_slice(&id.to_be_bytes());
-        let exchange = async {
-            match query.protocol {
-                Protocol::Udp => self.over_udp(resolver, query, id, &message).await,
-                _ => self.over_tcp(resolver, query, id, &message).await,
-            }
-        };
-        let mut response = timeout(TIMEOUT, exchange).await??;
-        relayed::adopt(&mut response, query);
-        Ok(response)
-    }
-
-    async fn over_udp(
-        &self,
-        resolver: SocketAddr,
-        query: &Query,
-        id: u16,
-        message: &[u8],
-    ) -> io::Result<Vec<u8>> {
-        let any: IpAddr = match resolver {
-            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-        };
-        // A port of its own for each query makes it hard to forge the response (RFC 5452).
-        let socket = match &self.sockets {
-            Some(sockets) => {
-                let socket = sockets.udp(SocketAddr::new(any, 0))?;
-                socket.set_nonblocking(true)?;
-                UdpSocket::from_std(socket)?
-            }
-            None => UdpSocket::bind((any, 0)).await?,
-        };
-        socket.connect(resolver).await?;
-        let mut response = vec![0; MAX_UDP_RESPONSE];
-        loop {
-            socket.send(message).await?;
-            let answered = async {
-                loop {
-                    let length = socket.recv(&mut response).await?;
-                    if relayed::answers(&response[..length], query, id) {
-                        return io::Result::Ok(length);
-                    }
-                }
-            };
-            if let Ok(length) = timeout(REPEAT_INTERVAL, answered).await {
-                response.truncate(length?);
-                return Ok(response);
-            }
-        }
-    }
-
-    async fn over_tcp(
-        &self,
-        resolver: SocketAddr,
-        query: &Query,
-        id: u16,
-        message: &[u8],
-    ) -> io::Result<Vec<u8>> {
-        let socket = match &self.sockets {
-            Some(sockets) => sockets.tcp(resolver.is_ipv6())?,
-            None if resolver.is_ipv6() => TcpSocket::new_v6()?,
-            None => TcpSocket::new_v4()?,
-        };
-        let mut stream = socket.connect(resolver).await?;
-        // Each message follows its length, in the same packet (RFC 7766, section 8).
-        let length = u16::try_from(message.len()).map_err(io::Error::other)?;
-        stream.write_all(&[&length.to_be_bytes(), message].concat()).await?;
-        let mut response = vec![0; stream.read_u16().await?.into()];
-        stream.read_exact(&mut response).await?;
-        match relayed::answers(&response, query, id) {
-            true => Ok(response),
-            false => Err(io::ErrorKind::InvalidData.into()),
-        }
+        Some(outcome.response)
     }
 }
 

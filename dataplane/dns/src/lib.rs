@@ -10,6 +10,7 @@
 //! - two for each name server: one accepts connections, and hickory's receives datagrams;
 //! - one for each datagram, which answers without waiting;
 //! - one for each query over UDP that is forwarded;
+//! - one for each resolver that is down, which probes it until its [`Forwarder`] is dropped;
 //! - one for each TCP connection, with all its queries.
 //!
 //! Dropping a [`NameServerHandle`] cancels the tasks of its server, and their clients get no response.

@@ -14,7 +14,6 @@ use shoal_test_support::timing;
 use std::{
     net::IpAddr,
     sync::Arc,
-    thread,
     time::{Duration, Instant},
 };
 
@@ -60,12 +59,23 @@ async fn domains_can_have_resolvers_of_their_own() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn the_first_resolver_decides_even_if_the_second_is_quicker() {
-    let first = Resolver::start(|query| {
-        thread::sleep(Duration::from_millis(200));
-        Some(response(query, ResponseCode::NoError, vec![address([10, 1, 1, 1])]))
-    });
+#[tokio::test]
+async fn a_dead_resolver_is_probed_instead_of_getting_every_query() {
+    let dead = Resolver::start(|_| None);
+    let working = Resolver::with([192, 0, 2, 7]);
+    let served = Served::new(web(1), &[&dead, &working]);
+    let names = Vec::from_iter((0..20).map(|number| format!("n{number}.example.")));
+    for name in &names {
+        assert_eq!(addresses(&served.ask(name, RecordType::A).await), [ip([192, 0, 2, 7])]);
+    }
+    let asked = dead.asked();
+    assert!(asked.contains(&(".".to_owned(), RecordType::NS)), "{asked:?}");
+    assert!(names.into_iter().any(|name| !asked.contains(&(name, RecordType::A))));
+}
+
+#[tokio::test]
+async fn the_second_resolver_gets_no_query_while_the_first_responds() {
+    let first = Resolver::with([10, 1, 1, 1]);
     let second = Resolver::failing(ResponseCode::NXDomain);
     let served = Served::new(web(1), &[&first, &second]);
     for name in ["a.corp.", "b.corp."] {
