@@ -9,6 +9,7 @@ use crate::{
     api_version::ApiVersion,
     context::ApiContext,
     error::{Answer, ApiError},
+    lookup,
     params::{self, Params},
     server::ClientConnection,
 };
@@ -156,4 +157,41 @@ pub(super) async fn pin(
         Ok(found) => *image = format!("{}@{}", name.familiar(), found.digest),
         Err(error) => tracing::warn!(image, %error, "the image's digest could not be pinned"),
     }
+}
+
+/// Docker's client sends a bare tag if its lookup has failed, which would replace all tasks while
+/// no node can pull. This restores the digest and platforms of an unchanged tag, and returns a
+/// warning. Without a failed lookup, a bare tag is what the user wants.
+pub(super) async fn keep_digest(
+    ctx: &ApiContext,
+    service: &str,
+    spec: &mut docker::ServiceSpec,
+) -> Result<Option<String>, ApiError> {
+    let image_of = |template: &docker::TaskSpec| template.container_spec.as_ref()?.image.clone();
+    // The leader rejects a missing or invalid name.
+    let name_of = |template: &docker::TaskSpec| Reference::parse(&image_of(template)?).ok();
+    let Some(template) = &mut spec.task_template else { return Ok(None) };
+    let Some(name) = name_of(template) else { return Ok(None) };
+    let Some(cause) = ctx.puller.registries().recent_failure(&name) else { return Ok(None) };
+    let before = ctx.read(|state| {
+        lookup::service(state, service).map(|present| present.spec.task_template.clone())
+    })??;
+    let Some(before) = before else { return Ok(None) };
+    let is_unchanged = name_of(&before).is_some_and(|pinned| {
+        pinned.digest.is_some() && (pinned == name || Reference { digest: None, ..pinned } == name)
+    });
+    if !is_unchanged || loaded(ctx, &name).await?.is_some() {
+        return Ok(None);
+    }
+    tracing::debug!(service, reason = cause, "an unchanged tag keeps its digest");
+    template.container_spec.get_or_insert_default().image = image_of(&before);
+    if let Some(platforms) = before.placement.and_then(|placement| placement.platforms) {
+        template.placement.get_or_insert_default().platforms.get_or_insert(platforms);
+    }
+    let image = name.familiar();
+    Ok(name.digest.is_none().then(|| {
+        format!(
+            "image {image} keeps its current digest, because the registry lookup failed: {cause}"
+        )
+    }))
 }

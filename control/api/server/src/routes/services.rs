@@ -302,6 +302,7 @@ async fn update(
     if !rollback {
         pull::pin(&ctx, api, &mut spec, &headers).await;
         warnings = params::warnings(&unknown, &PARAMETERS);
+        warnings.extend(pull::keep_digest(&ctx, &reference, &mut spec).await?);
         warnings.extend(ctx.read(|state| ignored_options(state, &spec))?);
         let lacking =
             ctx.read(|state| shoal_decisions::check_fixed_addresses(state, &spec).err())?;

@@ -10,8 +10,14 @@ use crate::{
 use serde_json::{Value, json};
 
 /// Gives the image of a specification a tag, and with `resolve` also its digest and platforms. If the
-/// registry does not tell them, the tag stays, with a warning.
-pub(super) async fn image(client: &Client, spec: &mut Value, resolve: bool, login: Option<&str>) {
+/// registry fails, an unchanged tag keeps those of the `present` service, so that its tasks stay.
+pub(super) async fn image(
+    client: &Client,
+    spec: &mut Value,
+    present: Option<&Value>,
+    resolve: bool,
+    login: Option<&str>,
+) {
     let given = at(spec, "/TaskTemplate/ContainerSpec/Image");
     if given.is_empty() {
         return;
@@ -34,14 +40,40 @@ pub(super) async fn image(client: &Client, spec: &mut Value, resolve: bool, logi
             // The leader pins a loaded image by its id.
             Err(CliError::Daemon { message, .. }) if message.contains("loaded from an archive") => {
             }
-            Err(_) => eprintln!(
-                "image {image} could not be accessed on a registry to record\nits digest. Each node \
-                 will access {image} independently,\npossibly leading to different nodes running \
-                 different\nversions of the image.\n"
-            ),
+            Err(error) => {
+                let cause = match error {
+                    CliError::Daemon { message, .. } => message,
+                    other => other.to_string(),
+                };
+                let before =
+                    present.map_or(&Value::Null, |service| &service["Spec"]["TaskTemplate"]);
+                if let Some(pinned) = pinned_in(before, &name) {
+                    eprintln!(
+                        "image {image} keeps its current digest, because the registry lookup failed: {cause}"
+                    );
+                    name = pinned;
+                    template["Placement"]["Platforms"] = before["Placement"]["Platforms"].clone();
+                } else {
+                    eprintln!(
+                        "image {image} could not be accessed on a registry to record\nits digest. Each node \
+                         will access {image} independently,\npossibly leading to different nodes running \
+                         different\nversions of the image.\nCause: {cause}\n"
+                    );
+                }
+            }
         }
     }
     template["ContainerSpec"]["Image"] = name.familiar().into();
+}
+
+/// The image of a task template, if it is `name` with a digest.
+fn pinned_in(template: &Value, name: &ImageName) -> Option<ImageName> {
+    let pinned = ImageName::parse(at(template, "/ContainerSpec/Image"));
+    let digest = pinned.digest.as_ref()?;
+    let is_same = pinned.repository == name.repository
+        && pinned.tag == name.tag
+        && name.digest.as_ref().is_none_or(|wanted| wanted == digest);
+    is_same.then_some(pinned)
 }
 
 /// A platform of an image as one of a placement. Nodes call `arm` by other names, such as `armv7l`,

@@ -106,7 +106,7 @@ async fn create(client: &Client, create: ServiceCreate) -> CliResult<()> {
     let login = registry_login(client, create.settings.with_registry_auth, create.image.image())?;
     let mut spec = json!(spec);
     published::check_daemon(client, &spec).await?;
-    pin::image(client, &mut spec, !create.settings.no_resolve_image, login.as_deref()).await;
+    pin::image(client, &mut spec, None, !create.settings.no_resolve_image, login.as_deref()).await;
     let answer = client.post_with("/services/create", &spec, login.as_deref()).await?;
     warn(&answer);
     println!("{}", at(&answer, "/ID"));
@@ -148,7 +148,7 @@ async fn change(
     let mut spec = json!(spec);
     published::check_daemon(client, &spec).await?;
     if resolve {
-        pin::image(client, &mut spec, true, login.as_deref()).await;
+        pin::image(client, &mut spec, Some(&service), true, login.as_deref()).await;
     }
     warn(&client.post_with(&path, &spec, login.as_deref()).await?);
     Ok(id.to_owned())

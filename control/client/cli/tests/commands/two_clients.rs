@@ -1,5 +1,5 @@
 //! `docker` and this command line pin images alike, and take turns without replacing tasks.
-use crate::fixture::{ok, text};
+use crate::fixture::{ok, shoal, text};
 use serde_json::json;
 use shoal_api::{memory::MemorySwarm, testserver::TestServer};
 use shoal_images::testimage::parts;
@@ -99,4 +99,37 @@ fn a_service_is_pinned_when_it_gets_an_image_unless_that_is_declined() {
     assert_eq!(pinned("ours"), pinned("theirs"));
     ok(&server, &[&update("ours")[..], &["--no-resolve-image"]].concat());
     assert!(!pinned("ours").contains('@'), "{}", pinned("ours"));
+}
+
+#[test]
+fn an_unchanged_tag_keeps_its_digest_and_tasks_while_the_registry_is_down() {
+    let registry = TestRegistry::start(Options::default()).unwrap();
+    push(&registry, "1");
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let image = format!("{}/web", registry.name());
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("stack.yml").display().to_string();
+    fs::write(&file, format!("services:\n  web:\n    image: {image}\n")).unwrap();
+    let deploy = ["stack", "deploy", "--detach=true", "-c", &file, "s"];
+    let template =
+        || ok(&server, &["service", "inspect", "-f", "{{json .Spec.TaskTemplate}}", "s_web"]);
+    let tasks = || ok(&server, &["service", "ps", "-q", "s_web"]);
+    ok(&server, &deploy);
+    let before = [template(), tasks()];
+    assert!(before[0].contains("@sha256:") && before[0].contains("Platforms"), "{before:?}");
+
+    drop(registry);
+    for command in [deploy, ["service", "update", "-d", "--image", &image, "s_web"]] {
+        for output in [shoal(&server, &command, b""), server.docker(&command).unwrap()] {
+            let errors = text(&output.stderr);
+            assert!(output.status.success(), "{errors}");
+            assert_eq!(errors.matches("keeps its current digest").count(), 1, "{errors}");
+            assert!(errors.contains("Connection refused"), "{errors}");
+        }
+        assert_eq!([template(), tasks()], before, "{command:?}");
+    }
+    let other = format!("{image}:2");
+    let output = shoal(&server, &["service", "update", "-d", "--image", &other, "s_web"], b"");
+    assert!(text(&output.stderr).contains("Connection refused"));
+    assert!(!template().contains("@sha256:"), "another tag does not inherit the digest");
 }

@@ -190,7 +190,7 @@ pub(crate) async fn complete(
         false => None,
     };
     if resolve.is_some() {
-        pin::image(client, spec, asks_registry, login.as_deref()).await;
+        pin::image(client, spec, present, asks_registry, login.as_deref()).await;
     }
     Ok(login)
 }
