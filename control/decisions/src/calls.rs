@@ -18,5 +18,6 @@ pub use dependencies::{create_dependency, dependency_error, find_dependency, upd
 pub use errors::{apply_error, invalid, not_found, out_of_sequence, refuse};
 pub use networks::{attached_network, create_network, network_name_taken, remove_network};
 pub use nodes::{check_node_removal, remove_node, update_node};
+pub use revision::keep_tasks_for_digest;
 pub use services::{new_service, remove_service, replace_service, service_at, updated_service};
 pub use swarm::{locks, rotate_credentials};

@@ -80,6 +80,9 @@ pub enum ControlCall {
         spec: Box<docker::ServiceSpec>,
         /// Restore the previous specification instead.
         rollback: bool,
+        /// The nodes have confirmed that the tasks already run the image of the new digest.
+        #[serde(default)]
+        runs_image: bool,
         /// Credentials for its image.
         #[serde(default)]
         auth: RegistryAuth,

@@ -96,7 +96,13 @@ fn a_digest_for_the_image_that_the_tasks_run_replaces_none() {
             name,
         ])
     };
-    assert_eq!(after(&[]), image, "the template of the tasks stays");
+    let tasks = |filter: &str| {
+        let ids = scene.docker(&["service", "ps", "-q", "--filter", filter, name]);
+        std::collections::BTreeSet::from_iter(ids.lines().map(str::to_owned))
+    };
+    let before = tasks("desired-state=running");
+    assert!(after(&[]).contains("@sha256:"), "the digest is recorded");
+    assert_eq!(tasks("_up-to-date=true"), before);
     assert!(after(&["--env-add", "A=b"]).contains("@sha256:"), "new tasks get the digest");
     drop(scene);
     forget(&cluster, &image);

@@ -1,7 +1,7 @@
 //! Compares two specifications of a service, to decide whether its tasks have to be replaced.
-use crate::{Revision, uses_routing_mesh};
+use crate::{Revision, revise, uses_routing_mesh};
 use serde_json::Value;
-use shoal_model::{PortAddresses, Service, State, TaskState, comparable, docker};
+use shoal_model::{PortAddresses, Service, State, TaskState, Timestamp, comparable, docker};
 use std::{
     collections::BTreeSet,
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -54,6 +54,21 @@ pub(crate) fn restore_version(state: &State, present: &Service, service: &mut Se
         }
     }
     service.earlier_versions = versions;
+}
+
+/// Keeps the tasks of `present` if `updated` would replace them only because it adds a digest to
+/// their tag. The caller knows that they run that image. Later tasks get the digest.
+pub fn keep_tasks_for_digest(present: &Service, updated: &mut Service, now: Timestamp) {
+    let mut unpinned = updated.spec.clone();
+    let container = unpinned.task_template.as_mut().and_then(|task| task.container_spec.as_mut());
+    let Some(image) = container.and_then(|container| container.image.as_mut()) else { return };
+    let Some(digest_start) = image.find('@') else { return };
+    image.truncate(digest_start);
+    if revision(&present.spec, &unpinned) != Revision::Tasks {
+        tracing::debug!(service = present.name(), "recording a digest without replacing tasks");
+        updated.placement_versions =
+            revise(present, unpinned, Revision::Placement, now).placement_versions;
+    }
 }
 
 /// A digest of what tasks are made from. If another version of this program computes another one,

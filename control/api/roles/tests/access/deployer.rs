@@ -101,7 +101,14 @@ fn creation(more: &Value) -> ControlCall {
 
 fn update(short: &str, more: &Value, rollback: bool, auth: RegistryAuth) -> ControlCall {
     let spec = Box::new(spec("shop", short, more));
-    ControlCall::UpdateService { id: format!("shop_{short}"), version: 0, spec, rollback, auth }
+    ControlCall::UpdateService {
+        id: format!("shop_{short}"),
+        version: 0,
+        spec,
+        rollback,
+        runs_image: false,
+        auth,
+    }
 }
 
 #[track_caller]

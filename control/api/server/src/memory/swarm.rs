@@ -138,7 +138,7 @@ impl Swarm for MemorySwarm {
                 let service = calls::new_service(state, id, *spec, auth, now());
                 Ok(vec![Change::Put(Object::Service(Arc::new(service)))])
             }),
-            ControlCall::UpdateService { id, version, spec, rollback, auth } => {
+            ControlCall::UpdateService { id, version, spec, rollback, auth, .. } => {
                 let spec = if rollback { None } else { Some(*spec) };
                 self.change(|state| {
                     let present = calls::service_at(state, &id, version)?;

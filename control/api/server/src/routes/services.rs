@@ -317,7 +317,7 @@ async fn update(
         warnings.extend(ports_kept(&ctx.daemon.hostname, &ctx.containers.published_ports(), &spec));
         warnings.extend(ctx.read(|state| not_granted(state, &spec))?);
     }
-    let (id, present) = align(&ctx, cluster, &reference, &mut spec).await?;
+    let Aligned { id, present, runs_image } = align(&ctx, cluster, &reference, &mut spec).await?;
     if !rollback {
         let omission = protection::omission(&params, &spec);
         warnings.extend(
@@ -331,7 +331,8 @@ async fn update(
         warnings.extend(changed_addresses(&present, &spec));
         warnings.extend(ctx.read(|state| {
             let warning = slow_start_warning(state, &id, &spec)?;
-            (preview(state, &present, spec.clone())["Replaces"] == "all").then_some(warning)
+            (preview_aligned(state, &present, spec.clone(), runs_image)["Replaces"] == "all")
+                .then_some(warning)
         })?);
     } else if let Some(previous) =
         ctx.read(|state| state.services.get(&id)?.previous_spec.clone())?
@@ -340,7 +341,9 @@ async fn update(
         warnings.extend(ctx.read(|state| protection::of_rollback(state, &present, previous))?);
     }
     let spec = Box::new(spec);
-    limits.call(&ctx, ControlCall::UpdateService { id, version, spec, rollback, auth }).await?;
+    limits
+        .call(&ctx, ControlCall::UpdateService { id, version, spec, rollback, runs_image, auth })
+        .await?;
     Ok(ok(json!({ "Warnings": unless_empty(warnings) })))
 }
 
@@ -356,14 +359,21 @@ fn check_addresses(
     checked.map_err(|error| ApiError::bad(error.to_string()))
 }
 
-/// Takes over from a service what `spec` only spells differently. Returns the service's id and its
-/// present specification.
+/// The service that an update is for.
+struct Aligned {
+    id: String,
+    present: docker::ServiceSpec,
+    /// Whether the update adds a digest for the image that the tasks already run.
+    runs_image: bool,
+}
+
+/// Takes over from a service what `spec` only spells differently.
 async fn align(
     ctx: &ApiContext,
     cluster: Option<Extension<Cluster>>,
     reference: &str,
     spec: &mut docker::ServiceSpec,
-) -> Result<(String, docker::ServiceSpec), ApiError> {
+) -> Result<Aligned, ApiError> {
     let (id, present, unpinned) = ctx.read(|state| {
         lookup::service(state, reference).map(|present| {
             volume_options::restore(spec, &present.spec);
@@ -371,15 +381,32 @@ async fn align(
             (present.id.clone(), present.spec.clone(), unpinned)
         })
     })??;
-    // Earlier versions of Shoal's client pinned no images. A digest for the image that the tasks run
-    // already is no reason to replace them.
     if let (Some(cluster), Some((image, unpinned))) = (cluster, unpinned)
         && cluster.runs_image(&id, &image).await
     {
         *spec = unpinned;
+        ctx.read(|state| canonical::keep_tasks(state, &present, spec))?;
+        let template = spec.task_template.get_or_insert_default();
+        template.container_spec.get_or_insert_default().image = Some(image);
+        return Ok(Aligned { id, present, runs_image: true });
     }
     ctx.read(|state| canonical::keep_tasks(state, &present, spec))?;
-    Ok((id, present))
+    Ok(Aligned { id, present, runs_image: false })
+}
+
+/// A digest for the image that the tasks run is a changed field, but replaces none of them.
+fn preview_aligned(
+    state: &shoal_model::State,
+    present: &docker::ServiceSpec,
+    spec: docker::ServiceSpec,
+    runs_image: bool,
+) -> serde_json::Value {
+    let mut changes = preview(state, present, spec.clone());
+    if runs_image && let Some((_, unpinned)) = canonical::without_new_digest(state, present, &spec)
+    {
+        changes["Replaces"] = preview(state, present, unpinned)["Replaces"].take();
+    }
+    changes
 }
 
 /// Tells what an update with this specification would change.
@@ -391,9 +418,9 @@ async fn preview_update(
 ) -> Answer {
     let mut spec = specification(body).await?.value;
     node_networks::names_for_ids(&mut spec, &networks::predefined_ids(&ctx));
-    let (_, present) = align(&ctx, cluster, &reference, &mut spec).await?;
+    let Aligned { present, runs_image, .. } = align(&ctx, cluster, &reference, &mut spec).await?;
     ctx.read(|state| protection::carry(state, Some(&present), &mut spec, Omission::Keeps))??;
-    Ok(ok(ctx.read(|state| preview(state, &present, spec))?))
+    Ok(ok(ctx.read(|state| preview_aligned(state, &present, spec, runs_image))?))
 }
 
 async fn remove(

@@ -157,7 +157,14 @@ impl Rehearsal {
         canonical::keep_tasks(&self.copy, &present.spec, &mut spec);
         let id = present.id.clone();
         let version = present.meta.version;
-        self.call(ControlCall::UpdateService { id, version, spec, rollback: false, auth })
+        self.call(ControlCall::UpdateService {
+            id,
+            version,
+            spec,
+            rollback: false,
+            runs_image: false,
+            auth,
+        })
     }
 
     /// The client cannot know the ids of the secrets and configs that only the copy has.

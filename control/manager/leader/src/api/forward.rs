@@ -274,9 +274,10 @@ impl Manager {
             ControlCall::CreateService { spec, auth } => {
                 self.create_service_with(*spec, auth).await.map(Value::from)
             }
-            ControlCall::UpdateService { id, version, spec, rollback, auth } => {
-                self.update_service_with(&id, version, *spec, rollback, auth).await.map(done)
-            }
+            ControlCall::UpdateService { id, version, spec, rollback, runs_image, auth } => self
+                .update_service_with(&id, version, *spec, rollback, runs_image, auth)
+                .await
+                .map(done),
             ControlCall::RemoveService { id } => self.remove_service(&id).await.map(done),
             ControlCall::CreateNetwork { request } => {
                 self.create_network(*request).await.map(Value::from)

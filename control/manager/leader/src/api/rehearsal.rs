@@ -21,7 +21,7 @@ impl Manager {
                 let service = self.created(copy, budget, spec, auth)?;
                 vec![Change::Put(Object::Service(Arc::new(service)))]
             }
-            ControlCall::UpdateService { id, version, spec, rollback: false, auth } => {
+            ControlCall::UpdateService { id, version, spec, rollback: false, auth, .. } => {
                 validate::service(&spec)?;
                 let mut service = self.updated(copy, budget, &id, version, Some(*spec), auth)?;
                 // A client may wait for this update before the next call. Its old ports are then free.

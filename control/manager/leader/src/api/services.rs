@@ -103,10 +103,11 @@ impl Manager {
         spec: docker::ServiceSpec,
         rollback: bool,
     ) -> Result<(), ControlError> {
-        self.update_service_with(id, version, spec, rollback, RegistryAuth::Present).await
+        self.update_service_with(id, version, spec, rollback, false, RegistryAuth::Present).await
     }
 
-    /// [`update_service`](Self::update_service), with other credentials for its image.
+    /// [`update_service`](Self::update_service), with other credentials for its image. With
+    /// `runs_image`, adding a digest to the image replaces no task.
     #[boxed]
     pub async fn update_service_with(
         &self,
@@ -114,6 +115,7 @@ impl Manager {
         version: u64,
         spec: docker::ServiceSpec,
         rollback: bool,
+        runs_image: bool,
         auth: RegistryAuth,
     ) -> Result<(), ControlError> {
         if !rollback {
@@ -124,7 +126,13 @@ impl Manager {
         let changed = edit::change(self.store(), |state| {
             let spec = (!rollback).then(|| spec.clone());
             match self.updated(state, &self.0.budget, id, version, spec, auth.clone()) {
-                Ok(service) => Some(calls::replace_service(state, &state.services[id], service)),
+                Ok(mut service) => {
+                    let present = &state.services[id];
+                    if runs_image && !rollback {
+                        calls::keep_tasks_for_digest(present, &mut service, clock::now());
+                    }
+                    Some(calls::replace_service(state, present, service))
+                }
                 Err(error) => {
                     refusal = Some(error);
                     None
