@@ -46,13 +46,17 @@ pub(super) async fn run(
     });
     match client.post_json::<Value>("/shoal/services/check", &deployment).await {
         // An older daemon lacks the route. The leader still checks each change when it is made.
-        Err(CliError::Daemon { message, .. }) if !message.starts_with(REJECTED) => {
+        Err(CliError::Daemon { status, message }) if lacks_route(status, &message) => {
             if plan.args.dry_run {
                 eprintln!(
                     "Warning: the manager has not checked this deployment, so the cluster may still \
                      reject it (the check needs Shoal 0.5): {message}"
                 );
             }
+            Ok(())
+        }
+        Err(CliError::Daemon { status, message }) if is_too_large(status, &message) => {
+            eprintln!("Warning: this stack is too large to be checked in advance: {message}");
             Ok(())
         }
         // A real deployment prints these with each service.
@@ -64,5 +68,33 @@ pub(super) async fn run(
             Ok(())
         }
         checked => checked.map(drop),
+    }
+}
+
+/// A daemon reserves unknown routes for admins, so it responds to a deployer with 403. So does a
+/// socket proxy that passes only Docker's routes.
+fn lacks_route(status: u16, message: &str) -> bool {
+    matches!(status, 403..=405) && !message.starts_with(REJECTED)
+}
+
+/// The check takes the whole stack in one request, but the deployment does not.
+fn is_too_large(status: u16, message: &str) -> bool {
+    let limits = ["a check takes at most", "the request's body is longer than"];
+    !message.starts_with(REJECTED)
+        && (status == 413 || limits.iter().any(|limit| message.contains(limit)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failing_daemon_is_not_taken_for_an_old_one() {
+        assert!(lacks_route(404, "page not found"));
+        assert!(lacks_route(403, "POST /shoal/services/check needs the role admin"));
+        assert!(!lacks_route(404, &format!("{REJECTED} network back not found")));
+        for status in [400, 401, 429, 500, 503] {
+            assert!(!lacks_route(status, "the cluster has no leader"), "{status}");
+        }
     }
 }
