@@ -49,7 +49,7 @@ impl FromStr for AddressPool {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AddressSettings {
     /// Pools for the default bridge, and for networks whose clients name no subnet. Without any for
-    /// IPv4, Docker's.
+    /// IPv4, the built-in ones.
     pub pools: Vec<AddressPool>,
     /// The host's address on the default bridge. Its prefix is that of the bridge's subnet.
     pub bridge: Option<Ipv4Network>,
@@ -125,9 +125,13 @@ impl AddressSettings {
 
     /// The pools for networks whose clients name no subnet.
     pub(crate) fn pools(&self) -> Vec<AddressPool> {
+        self.pools_or(subnets::default_pools())
+    }
+
+    fn pools_or(&self, defaults: Vec<AddressPool>) -> Vec<AddressPool> {
         let mut pools = self.pools.clone();
         if !pools.iter().any(|pool| pool.base.is_ipv4()) {
-            pools.extend(subnets::default_pools());
+            pools.extend(defaults);
         }
         pools
     }
@@ -142,7 +146,8 @@ impl AddressSettings {
         host: &BridgeHost,
     ) -> (Ipv4Network, Option<Ipv6Network>) {
         let from_pools = || {
-            let (pools, routed) = (self.pools(), subnets::v4(&host.used));
+            let pools = self.pools_or(subnets::default_bridge_pools());
+            let routed = subnets::v4(&host.used);
             let free = subnets::free(&pools, used);
             let unrouted = subnets::free(&pools, &[used, &routed[..]].concat());
             // It does not move while containers are on it, whatever routes the host gets.

@@ -104,8 +104,8 @@ pub(crate) fn candidates(
     let subnet6 = v6.then(|| subnet6.unwrap_or_else(|| free6(&id)));
     let subnets = match subnet {
         None => {
-            let avoided = [space.used.clone(), subnets::v4(&space.routed)].concat();
-            let mut free = subnets::free(&space.pools, &avoided);
+            let mut free =
+                subnets::unrouted(&space.pools, &space.used, &subnets::v4(&space.routed));
             if free.is_empty() {
                 free = subnets::free(&space.pools, &space.used);
                 warnings.push(
@@ -119,7 +119,11 @@ pub(crate) fn candidates(
         Some(subnet) => vec![subnet],
     };
     if subnets.is_empty() {
-        return invalid("all predefined address pools have been fully subnetted");
+        return invalid(
+            "all predefined address pools have been fully subnetted: remove unused networks with \
+             `shoal network prune`, specify a --subnet, or set larger \"default-address-pools\" in \
+             daemon.json and restart the daemon",
+        );
     }
     let is_alone = driver.has_parent() && options.get(PARENT).is_none_or(String::is_empty);
     let base = NetworkDefinition {
@@ -264,10 +268,23 @@ mod tests {
     fn a_network_without_addresses_may_have_any_free_subnet() {
         let (all, warning) =
             read(json!({ "Name": "app_default", "Labels": { "a": "b" } })).unwrap();
-        assert_eq!((all.len(), warning.as_str()), (28, ""));
+        assert_eq!((all.len(), warning.as_str()), (996, ""));
         assert_eq!(all[0].subnet.to_string(), "172.20.0.0/16");
         assert_eq!((all[0].name.as_str(), all[0].labels["a"].as_str()), ("app_default", "b"));
         assert_eq!(all[0].subnet6, None);
+    }
+
+    #[test]
+    fn exhausted_pools_name_the_remedy() {
+        let space = AddressSpace {
+            pools: vec!["base=10.9.0.0/24,size=24".parse().unwrap()],
+            used: vec!["10.9.0.0/24".parse().unwrap()],
+            used6: Vec::new(),
+            routed: Vec::new(),
+        };
+        let request = serde_json::from_value(json!({ "Name": "app" })).unwrap();
+        let error = candidates(request, "ab".repeat(32), DateTime::UNIX_EPOCH, &space).unwrap_err();
+        assert!(error.to_string().contains("default-address-pools"), "{error}");
     }
 
     #[test]

@@ -9,23 +9,41 @@ use crate::own_networks::addresses::AddressPool;
 /// Subnet of the default bridge (Docker's).
 pub(crate) const DEFAULT_BRIDGE: (Ipv4Addr, u8) = (Ipv4Addr::new(172, 17, 0, 0), 16);
 
-/// Docker's default pools: a subnet, and the length of the prefix of the subnets in it.
-const POOLS: [(Ipv4Addr, u8, u8); 7] = [
-    (Ipv4Addr::new(172, 17, 0, 0), 16, 16),
-    (Ipv4Addr::new(172, 18, 0, 0), 16, 16),
-    (Ipv4Addr::new(172, 19, 0, 0), 16, 16),
-    (Ipv4Addr::new(172, 20, 0, 0), 14, 16),
-    (Ipv4Addr::new(172, 24, 0, 0), 14, 16),
-    (Ipv4Addr::new(172, 28, 0, 0), 14, 16),
-    (Ipv4Addr::new(192, 168, 0, 0), 16, 20),
+/// The default pools for new networks. They leave out 192.168.0.0/16 and the start of
+/// 172.16.0.0/16, which home routers use, and 10.0.0.0/8, which overlays use.
+const POOLS: [&str; 8] = [
+    // The first networks get the same subnets as in Docker.
+    "base=172.17.0.0/16,size=16",
+    "base=172.18.0.0/15,size=16",
+    "base=172.20.0.0/14,size=16",
+    // A bridge holds about as many containers as a /22.
+    "base=172.24.0.0/13,size=22",
+    // For hosts whose existing networks fill the pools above.
+    "base=172.16.128.0/17,size=24",
+    "base=172.16.64.0/18,size=24",
+    "base=172.16.32.0/19,size=24",
+    // For hosts that route all of 172.16.0.0/12. RFC 2544 keeps this range off the Internet.
+    "base=198.19.0.0/16,size=24",
 ];
 
+/// Docker's pools. The default bridge's subnet is not stored, so other pools could move it.
+const DEFAULT_BRIDGE_POOLS: [&str; 5] = [
+    "base=172.17.0.0/16,size=16",
+    "base=172.18.0.0/15,size=16",
+    "base=172.20.0.0/14,size=16",
+    "base=172.24.0.0/13,size=16",
+    "base=192.168.0.0/16,size=20",
+];
+
+/// A site's other subnets usually share this prefix with the host's, as in a cloud's VPC.
+const SITE_PREFIX: u8 = 16;
 /// Longest prefix of a subnet: network, gateway, one container, broadcast.
 pub(crate) const MAX_PREFIX: u8 = 30;
 /// The same for IPv6.
 pub(crate) const MAX_PREFIX6: u8 = 126;
-/// Maximum number of free subnets that are tried for a network.
-const MAX_TRIED: usize = 64;
+/// Maximum number of free subnets that are tried for a network. It covers the default pools,
+/// because one overlay can overlap hundreds of their subnets.
+const MAX_TRIED: usize = 1_024;
 /// Maximum number of subnets of an IPv6 pool that are looked at. A node has fewer networks.
 const MAX_SUBNETS6: u128 = 1 << 16;
 
@@ -49,13 +67,33 @@ pub(crate) fn whole6(address: Ipv6Network) -> Ipv6Network {
     network6((address.network(), address.prefix()))
 }
 
-/// Docker's default pools.
 pub(crate) fn default_pools() -> Vec<AddressPool> {
-    let pool = |(address, prefix, size)| AddressPool {
-        base: IpNetwork::V4(network((address, prefix))),
-        size,
-    };
-    POOLS.into_iter().map(pool).collect()
+    parse_pools(&POOLS)
+}
+
+pub(crate) fn default_bridge_pools() -> Vec<AddressPool> {
+    parse_pools(&DEFAULT_BRIDGE_POOLS)
+}
+
+fn parse_pools(pools: &[&str]) -> Vec<AddressPool> {
+    pools.iter().map(|pool| pool.parse().expect("the built-in pools are valid")).collect()
+}
+
+/// The free subnets that the host has no route to. Among the default pools, those next to such a
+/// route come last: they could hide machines behind the default route.
+pub(crate) fn unrouted(
+    pools: &[AddressPool],
+    used: &[Ipv4Network],
+    routed: &[Ipv4Network],
+) -> Vec<Ipv4Network> {
+    let mut subnets = free(pools, &[used, routed].concat());
+    if pools.ends_with(&default_pools()) {
+        subnets.sort_by_cached_key(|subnet| {
+            let site = network((subnet.network(), SITE_PREFIX));
+            routed.iter().any(|route| site.contains(route.network()))
+        });
+    }
+    subnets
 }
 
 /// The first subnets of the pools that overlap with none of those in use, in the pools' order.
@@ -131,8 +169,33 @@ mod tests {
     use super::*;
 
     #[test]
+    fn two_hundred_networks_fit_outside_the_ranges_of_home_routers_and_overlays() {
+        let parse = |subnet: &str| subnet.parse::<Ipv4Network>().unwrap();
+        let avoided = ["192.168.0.0/16", "172.16.0.0/19", "10.0.0.0/8"].map(parse);
+        let all_of_dockers = free(&default_bridge_pools(), &[]);
+        for used in [vec![network(DEFAULT_BRIDGE)], all_of_dockers, vec![parse("172.16.0.0/12")]] {
+            let mut taken = [&used[..], &avoided].concat();
+            let subnets = free(&default_pools(), &used);
+            assert!((200..MAX_TRIED).contains(&subnets.len()));
+            for subnet in subnets {
+                assert!(!taken.iter().any(|other| other.overlaps(subnet)), "{subnet}");
+                taken.push(subnet);
+            }
+        }
+    }
+
+    #[test]
+    fn the_neighbours_of_a_hosts_subnet_come_last_unless_the_pool_is_configured() {
+        let used = ["172.16.0.0/13".parse().unwrap()];
+        let routed = ["172.24.16.0/20".parse().unwrap()];
+        assert_eq!(unrouted(&default_pools(), &used, &routed)[0].to_string(), "172.25.0.0/22");
+        let configured = parse_pools(&["base=172.24.0.0/13,size=22"]);
+        assert_eq!(unrouted(&configured, &used, &routed)[0].to_string(), "172.24.0.0/22");
+    }
+
+    #[test]
     fn free_subnets_are_those_of_dockers_pools_without_overlaps() {
-        let pools = default_pools();
+        let pools = default_bridge_pools();
         let all = free(&pools, &[]);
         assert_eq!(all.len(), 31);
         assert_eq!(all[0], network(DEFAULT_BRIDGE));
