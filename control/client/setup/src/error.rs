@@ -69,6 +69,11 @@ pub enum Problem {
     )]
     NoRoot(String),
     #[error(
+        "this user cannot run commands. The host says: {0}\nConnect as a user that has a shell \
+         and sudo, with ssh://USER@HOST."
+    )]
+    CommandsRejected(String),
+    #[error(
         "sudo needs a password. Enter it on a terminal, connect as root, or add \
          `USER ALL=(ALL) NOPASSWD: ALL` with `visudo`."
     )]

@@ -108,6 +108,17 @@ fn a_failed_login_names_the_host_and_the_fix() {
 }
 
 #[test]
+fn a_cloud_image_that_rejects_root_is_quoted() {
+    let hosts = Hosts::new();
+    let words = r#"Please login as the user "debian" rather than the user "root"."#;
+    hosts.write("a/ssh.sh", &format!("echo Permanently added a >&2; echo '{words}'; exit 142"));
+    hosts.rejects(INIT, &["ssh://root@a: ", words, "ssh://USER@HOST"]);
+    hosts.write("a/ssh.sh", "echo Welcome");
+    hosts.write("a/password", "word");
+    hosts.rejects("init --package . ssh://admin@a", &["NOPASSWD"]);
+}
+
+#[test]
 fn one_unsuitable_host_keeps_all_hosts_unchanged() {
     for [program, script, words] in [
         ["sudo", "echo 'sudo: a password is required' >&2; exit 1", "NOPASSWD"],

@@ -24,6 +24,8 @@ const PROMPT: &str = "shoal%sudo";
 const PROMPT_INTERVAL: Duration = Duration::from_millis(50);
 /// The command's first output. Anything before it comes from the login shell's startup files.
 const READY: &str = "shoal-setup-ready";
+/// How much of that earlier output is kept for an error message, in bytes.
+const MAX_GREETING: usize = 1_024;
 
 /// How to become root on a host. It has no `Debug`, which keeps the password out of logs.
 pub(super) struct Account {
@@ -61,14 +63,23 @@ impl Login {
         command.stderr(errors.reopen().map_err(no_file)?).kill_on_drop(true);
         let (child, mut stream) = SshStream::spawn(&mut command).map_err(no_ssh)?;
         let login = Login { child, errors };
-        match login.authenticate(&mut stream, password).await {
+        let mut greeting = Vec::new();
+        match login.authenticate(&mut stream, password, &mut greeting).await {
             Ok(()) => Ok((login, stream)),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 Err(Problem::WrongPassword)
             }
             Err(_) => {
                 drop(stream);
-                Err(login.wait().await.problem(sudo_problem))
+                let exit = login.wait().await;
+                let greeting = String::from_utf8_lossy(&greeting).replace(char::is_control, " ");
+                Err(exit.problem(|message| {
+                    if greeting.trim().is_empty() || exit.errors.contains("sudo") {
+                        sudo_problem(message)
+                    } else {
+                        Problem::CommandsRejected(greeting.trim().to_owned())
+                    }
+                }))
             }
         }
     }
@@ -78,11 +89,15 @@ impl Login {
         &self,
         stream: &mut SshStream,
         mut password: Option<&str>,
+        greeting: &mut Vec<u8>,
     ) -> io::Result<()> {
         let mut recent = [0_u8; READY.len()];
         while recent.as_slice() != READY.as_bytes() {
             if let Ok(byte) = timeout(PROMPT_INTERVAL, stream.read_u8()).await {
                 recent[0] = byte?;
+                if greeting.len() < MAX_GREETING {
+                    greeting.push(recent[0]);
+                }
                 recent.rotate_left(1);
                 continue;
             }

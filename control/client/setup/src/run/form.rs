@@ -86,7 +86,10 @@ pub async fn add(
     // Root on the manager gives access to its package. Without sudo, the API alone is enough.
     let manager_host = match results.split_off(options.hosts.len()).pop() {
         Some(Ok(host)) => Some(host),
-        None | Some(Err(Problem::NoRoot(_) | Problem::NoPassword)) => None,
+        None
+        | Some(Err(Problem::NoRoot(_) | Problem::CommandsRejected(_) | Problem::NoPassword)) => {
+            None
+        }
         Some(Err(problem)) => return Err(problem.reject(client.url())),
     };
     let manager: &dyn Api = match &manager_host {
