@@ -41,6 +41,12 @@ pub(crate) struct Remote {
     daemon: Cell<Option<Daemon>>,
 }
 
+pub(crate) struct Installed {
+    pub(crate) version: Version,
+    /// See [`Facts::missing`].
+    pub(crate) missing: Vec<String>,
+}
+
 impl Api for Remote {
     fn url(&self) -> &str {
         &self.url
@@ -119,7 +125,7 @@ impl Remote {
         &self,
         package: &Package,
         content: &[u8],
-    ) -> Result<Version, Problem> {
+    ) -> Result<Installed, Problem> {
         let script = format!(
             "umask 022; mkdir -p {CACHE} && cd {CACHE} && rm -f upload && \
              {{ cat >upload || {{ rm -f upload; exit 1; }}; }}"
@@ -130,8 +136,11 @@ impl Remote {
         let checksum = hex::encode(Sha256::digest(content));
         let seconds = self.timeout.as_secs().to_string();
         let words: [&str; 5] = ["install_upload", &package.name, &checksum, &seconds, INSTALLER];
-        match Facts::parse(&self.call("install the package", &words).await?).binary {
-            Some(version) if version.release == package.version.release => Ok(version),
+        let facts = Facts::parse(&self.call("install the package", &words).await?);
+        match facts.binary {
+            Some(version) if version.release == package.version.release => {
+                Ok(Installed { version, missing: facts.missing })
+            }
             Some(version) => Err(Problem::WrongVersion(version.to_string())),
             None => Err(Problem::WrongVersion("unknown".to_owned())),
         }

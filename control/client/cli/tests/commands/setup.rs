@@ -198,6 +198,22 @@ fn a_failed_installation_leaves_no_program_and_can_be_repeated() {
 }
 
 #[test]
+fn a_fresh_host_gets_its_package_lists_first_and_missing_programs_are_named() {
+    let hosts = Hosts::new();
+    for program in ["cloud-init", "runc"] {
+        symlink(SCRIPTED_HOSTS, hosts.path("a/usr/bin").join(program)).unwrap();
+    }
+    hosts.write("a/apt-get.sh", "rm \"$root/apt-get.sh\"; echo E: Could not get lock; exit 100");
+    let missing = "install buildah (for builds), restic (for backups)";
+    hosts.fails("init --package . ssh://a", &["installed Shoal", missing]);
+    let calls = hosts.read("a/calls");
+    let (_, after_wait) = calls.split_once("cloud-init status --wait").unwrap();
+    let verbs =
+        after_wait.lines().filter_map(|call| call.strip_prefix("apt-get ")?.split(' ').next());
+    assert_eq!(Vec::from_iter(verbs), ["update", "update", "install"]);
+}
+
+#[test]
 fn a_tarball_keeps_edited_settings() {
     let hosts = Hosts::new();
     hosts.write("tree/usr/bin/shoal", PROGRAM);

@@ -29,6 +29,8 @@ pub(crate) struct Facts {
     pub(crate) packaged: Option<Version>,
     /// Whether the last installation failed or was interrupted.
     pub(crate) is_unfinished: bool,
+    /// Recommended programs that an installation has not provided, each with its purpose.
+    pub(crate) missing: Vec<String>,
     disks: Vec<Disk>,
     pub(crate) addresses: Vec<Address>,
     pub(crate) firewall: Option<Firewall>,
@@ -79,6 +81,7 @@ impl Facts {
             binary: Version::parse(one("binary")),
             packaged: Version::parse(one("packaged")),
             is_unfinished: one("unfinished") == "yes",
+            missing: values(report, "missing").into_iter().map(str::to_owned).collect(),
             disks: disks.collect(),
             addresses: addresses.collect(),
             firewall: Firewall::parse(&values(report, "ufw"), &values(report, "firewalld")),

@@ -128,6 +128,9 @@ install_upload() {
         return 1
     fi
     report_binary
+    has buildah || echo 'missing=buildah (for builds)'
+    has runc || has crun || echo 'missing=runc (for builds)'
+    has restic || echo 'missing=restic (for backups)'
 }
 
 # back_up SOCKET FILE

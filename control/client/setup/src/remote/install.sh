@@ -16,11 +16,32 @@ apt_install() {
         -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold "$@" "$package"
 }
 
+# A new cloud host may still be choosing its mirrors. The wait is limited, because cloud-init itself
+# may be running this installation.
+wait_for_cloud_init() {
+    if command -v cloud-init >/dev/null; then timeout $((seconds / 4 + 1)) cloud-init status --wait; fi
+}
+
+# DPkg::Lock::Timeout does not cover the lock on the package lists.
+apt_update() {
+    pause=1
+    until output=$(apt-get update -o Acquire::Retries=3 2>&1); do
+        echo "$output"
+        case $output in *'not get lock'* | *'Unable to lock'*) ;; *) return 1 ;; esac
+        [ $pause -le $((seconds / 8 + 1)) ] || return 1
+        sleep $pause
+        pause=$((pause * 2))
+    done
+    echo "$output"
+}
+
 install_deb() {
+    # With empty package lists, apt succeeds but leaves out the recommended packages.
+    [ -n "$old_binary" ] || apt_update
     apt_install && return
     # Either dpkg was interrupted, or the package lists are stale, or no mirror is reachable.
     dpkg --force-confdef --force-confold --configure --pending
-    apt-get update
+    [ -z "$old_binary" ] || apt_update
     apt_install || apt_install --no-install-recommends
 }
 
@@ -103,6 +124,7 @@ format=${package##*.}
 old_binary=$(command -v shoal)
 old_version=$(shoal --version 2>/dev/null)
 old_pid=$(daemon_pid)
+[ -n "$old_binary" ] || wait_for_cloud_init
 
 if ! "install_$format" || ! start_daemon; then
     if [ -z "$old_binary" ]; then

@@ -62,8 +62,13 @@ impl<'a> Packages<'a> {
         };
         self.options.say(host.url(), &message);
         let content = self.load(package).await?;
-        let version = host.remote.install(package, &content).await?;
+        let installed = host.remote.install(package, &content).await?;
+        let version = installed.version;
         self.options.say(host.url(), &format!("installed Shoal {version}"));
+        if !installed.missing.is_empty() {
+            let missing = installed.missing.join(", ");
+            self.options.say(host.url(), &format!("warning: you still need to install {missing}"));
+        }
         Ok(version)
     }
 
