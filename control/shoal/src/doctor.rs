@@ -2,6 +2,7 @@
 //! work on a host whose daemon does not start. This file looks at the host, and `report` judges.
 mod clock;
 mod report;
+mod runc;
 mod socketcall;
 
 use crate::{
@@ -116,6 +117,7 @@ async fn gather(command: Command, given: &DoctorArguments) -> Result<Facts> {
     facts.tun_error = tun_error(daemon.overlay_engine);
     facts.has_open_socketcall =
         cfg!(target_arch = "x86_64") && socketcall::is_unrestricted(Path::new("/"));
+    facts.outdated_runc = runc::outdated_version().await;
     match clock::is_synchronized() {
         Ok(is_synchronized) => facts.clock_runs_free = !is_synchronized,
         Err(error) => facts.skip(Subject::Clock, format!("cannot query the kernel: {error}")),

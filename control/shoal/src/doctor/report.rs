@@ -16,11 +16,12 @@ pub(super) enum Subject {
     Ports,
     Firewall,
     Docker,
+    Builds,
 }
 
 impl Subject {
     /// Programs can rely on these names.
-    const ALL: [(Subject, &'static str); 8] = [
+    const ALL: [(Subject, &'static str); 9] = [
         (Subject::Settings, "settings"),
         (Subject::Kernel, "kernel"),
         (Subject::Disk, "disk"),
@@ -29,6 +30,7 @@ impl Subject {
         (Subject::Ports, "ports"),
         (Subject::Firewall, "firewall"),
         (Subject::Docker, "docker"),
+        (Subject::Builds, "builds"),
     ];
 
     /// The row for a finding of [`check_host`].
@@ -52,6 +54,7 @@ pub(super) struct Facts {
     pub(super) settings_error: Option<String>,
     pub(super) tun_error: Option<String>,
     pub(super) has_open_socketcall: bool,
+    pub(super) outdated_runc: Option<String>,
     /// The data root, and its kind of file system.
     pub(super) unfit_disk: Option<(PathBuf, &'static str)>,
     pub(super) clock_runs_free: bool,
@@ -90,6 +93,16 @@ impl Facts {
             let remedy = "if you run untrusted images, install and enable AppArmor, or boot Linux \
                 6.7 or newer with ia32_emulation=0, which disables all 32-bit programs";
             add(Subject::Kernel, Severity::Notice, Fault::HostUnsuitable, what.to_owned(), remedy);
+        }
+        // Only a notice, because a distribution may have backported the fixes.
+        if let Some(version) = &self.outdated_runc {
+            let what = format!(
+                "builds use this host's runc {version}, which may let a Dockerfile or base image \
+                 escape to the host (CVE-2025-31133, CVE-2025-52565, CVE-2025-52881)"
+            );
+            let remedy = "install a current runc, or build only what you trust; containers and \
+                services do not use runc";
+            add(Subject::Builds, Severity::Notice, Fault::HostUnsuitable, what, remedy);
         }
         if let Some((path, kind)) = &self.unfit_disk {
             let what = format!("{} is on {kind}, where containers cannot write", path.display());
@@ -215,7 +228,8 @@ mod tests {
     #[test]
     fn each_fault_is_in_its_row_and_only_a_notice_leaves_the_host_ready() {
         type Case = (fn(&mut Facts), &'static str, u8);
-        let cases: [Case; 12] = [
+        let cases: [Case; 13] = [
+            (|f| f.outdated_runc = Some("1.1.5".into()), "builds", 0),
             (|f| f.settings_error = Some("unknown key".into()), "settings", 1),
             (|f| f.host.missing_controllers.push("memory".into()), "kernel", 1),
             (|f| f.tun_error = Some("no such file".into()), "kernel", 1),
