@@ -1,6 +1,8 @@
 //! The name server of a container, compared with Docker's and with unbound. Each answers the address
 //! of another container, for a client in the container's network.
 
+mod forwarding;
+
 use crate::{
     control::{directory, docker},
     report::{Aim, Measured, Row, median, middle},
@@ -40,11 +42,30 @@ struct Server {
     address: SocketAddr,
 }
 
-pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Part {
+    /// The name of another container
+    Names,
+    /// Outside names while the first resolver is dead; needs no peers
+    Forwarding,
+}
+
+pub(crate) fn run(part: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     let (runs, length) = match quick {
         true => (1, Duration::from_secs(1)),
         false => (7, Duration::from_secs(3)),
     };
+    let mut rows = Vec::new();
+    if part != Some(Part::Forwarding) {
+        rows.extend(names(runs, length)?);
+    }
+    if part != Some(Part::Names) {
+        rows.push(forwarding::row(runs, length)?);
+    }
+    Ok(rows)
+}
+
+fn names(runs: usize, length: Duration) -> anyhow::Result<Vec<Row>> {
     let cluster = Cluster::builder().start()?;
     let client = start_containers(&cluster)?;
     let address = SocketAddr::from(([127, 0, 0, 11], 53));

@@ -68,7 +68,10 @@ enum Bench {
     },
     /// The name server of a container, compared with Docker's and with unbound (directory:
     /// SHOAL_PEERS)
-    Dns,
+    Dns {
+        /// Run only this part
+        part: Option<dns::Part>,
+    },
     /// Connections and throughput to the outside with 1,000 allowed names, compared with no policy
     Egress,
     /// Standby copies and floating addresses (directory: SHOAL_POSTGRES)
@@ -206,7 +209,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::Vip => vip::run(options.quick)?,
         Bench::Control { part } => control::run(part, options.quick)?,
         Bench::Databases { part } => databases::run(part, options.quick)?,
-        Bench::Dns => dns::run(options.quick)?,
+        Bench::Dns { part } => dns::run(part, options.quick)?,
         Bench::Egress => egress::run(options.quick)?,
         Bench::Failover { part } => failover::run(part, options.quick)?,
         Bench::Footprint => footprint::run(options.quick)?,
