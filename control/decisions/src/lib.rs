@@ -29,6 +29,7 @@ mod groups;
 mod images;
 mod ipam;
 mod liveness;
+mod needs;
 mod networks;
 mod orchestrator;
 mod own_ports;
@@ -76,6 +77,7 @@ pub use fixed_addresses::{FixedAddressError, check_fixed_addresses};
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};
 pub use ipam::{check_ipam, check_without_settings, ipam_config};
 pub use liveness::{Clocks, HEARTBEAT, HOST_SHUT_DOWN, Silence, check_failover, daemon_ends};
+pub use needs::{Needs, needs};
 pub use networks::{NetworkUser, network_user};
 pub use orchestrator::{
     Orchestrator, REBALANCE_LABEL, Revision, next_due, orchestrate, revise, roll_back,

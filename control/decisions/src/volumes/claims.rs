@@ -135,8 +135,9 @@ pub(crate) fn is_missing(claim: &VolumeClaim, node: &Node) -> bool {
     claim.seen && !node.has_volume(&claim.volume) && !node.has_unreported_volumes()
 }
 
-/// Whether a claim means nothing any more. A missing volume was removed on purpose if no task's
-/// history has it. But its claim stays while another node has an old copy that could be taken for it.
+/// Whether a claim means nothing any more. A missing volume is given up once neither its service nor
+/// a task's history has it. But its claim stays while another node has an old copy that could be taken
+/// for it.
 pub(super) fn has_lapsed(state: &State, claim: &VolumeClaim, node: &Node) -> bool {
     let disposable = node.description.iter().flat_map(|d| &d.disposable_volumes);
     let used = |task: &Task| {
@@ -146,14 +147,15 @@ pub(super) fn has_lapsed(state: &State, claim: &VolumeClaim, node: &Node) -> boo
         (task.times.running.is_some() || task.status.state != TaskState::Rejected)
             && service.is_some_and(|service| own_volumes(service, task).contains(&claim.volume))
     };
-    // Its standby or backups can bring the volume back, so the service must not start empty.
-    let is_protected = |service: &Service| {
-        crate::wants_protection(&service.spec)
-            && mounts::of_service(service).contains_key(&claim.volume)
+    // A host path can be forgotten, unless backups can bring it back.
+    let is_needed = |service: &Service| {
+        crate::needs::mounts_volume(service, node, &claim.volume)
+            || crate::wants_protection(&service.spec)
+                && mounts::of_service(service).contains_key(&claim.volume)
     };
     disposable.into_iter().any(|name| *name == claim.volume)
         || is_missing(claim, node)
-            && !state.service_named(&claim.service).is_some_and(is_protected)
+            && !state.service_named(&claim.service).is_some_and(is_needed)
             && !state.tasks_of_node(&node.id).any(used)
             && !state.nodes.values().any(|other| other.has_volume(&claim.volume))
 }

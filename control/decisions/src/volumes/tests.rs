@@ -84,6 +84,15 @@ fn nodes(world: &World, service: &str) -> Vec<String> {
     nodes
 }
 
+/// Updates `db`, whose task then exits. An update alone keeps the task until its successor has a node.
+fn restart(world: &mut World) {
+    let old = world.running("db")[0].id.clone();
+    world.update("db");
+    world.settle();
+    world.end(&old, TaskState::Failed);
+    run(world);
+}
+
 fn waits(world: &World, service: &str) -> String {
     assert_eq!(nodes(world, service), [""; 0], "{service} runs");
     let waiting = world.tasks(service).into_iter().find(|task| task.awaits_scheduling());
@@ -136,7 +145,12 @@ fn a_task_waits_for_a_node_that_is_away_drained_or_unfit_and_says_so() {
             "--availability active host-n1",
         ),
         (
-            |w, away| w.revise("db", Revision::Tasks, |s| pin(s, if away { "n2" } else { "n1" })),
+            |w, away| {
+                w.revise("db", Revision::Tasks, |s| pin(s, if away { "n2" } else { "n1" }));
+                if away {
+                    restart(w);
+                }
+            },
             "does not satisfy node.id == n2",
         ),
     ];
@@ -255,6 +269,53 @@ fn a_volume_that_vanishes_stops_the_task_unless_it_was_removed_with_its_service(
     assert_eq!(nodes(&world, "db"), ["n3"]);
 }
 
+/// `db` has had two slots or one, and loses `name` while it has no task.
+fn with_volume_lost_at_zero(source: &str, name: &str, replicas: i64) -> World {
+    let mut world = World::new();
+    world.node("n1");
+    world.service("db", replicas, &[], |spec| mount(spec, volume(source)));
+    run(&mut world);
+    world.scale("db", 0);
+    run(&mut world);
+    world.pass(60_000);
+    run(&mut world);
+    assert!(world.tasks("db").is_empty());
+    set_volume(&mut world, "n1", name, false);
+    run(&mut world);
+    world
+}
+
+#[test]
+fn a_service_that_loses_its_volume_at_zero_replicas_starts_empty_only_on_request() {
+    for (source, name, replicas) in [("rows", "rows", 1), ("part-{{.Task.Slot}}", "part-2", 2)] {
+        let mut world = with_volume_lost_at_zero(source, name, replicas);
+        world.scale("db", replicas);
+        run(&mut world);
+        assert!(!world.state.nodes["n1"].has_volume(name), "{name} was created again");
+        let status = cluster_status(&world.state, &HealthReports::new(), world.now);
+        assert_eq!(status.findings[0].fault, Fault::VolumeUnavailable);
+        assert!(status.findings[0].remedy.contains(&format!("volume start-empty {name}`")));
+        choose(&mut world, name, None).unwrap();
+        assert_eq!(i64::try_from(nodes(&world, "db").len()), Ok(replicas));
+    }
+}
+
+#[test]
+fn the_claim_on_a_lost_volume_ends_with_its_service_or_its_mount() {
+    let unmount = |world: &mut World| {
+        world.revise("db", Revision::Tasks, |spec| {
+            template(spec).container_spec.as_mut().unwrap().mounts = None;
+        });
+        run(world);
+    };
+    let endings: [fn(&mut World); 2] = [|world| remove(world, "db"), unmount];
+    for end in endings {
+        let mut world = with_volume_lost_at_zero("rows", "rows", 1);
+        end(&mut world);
+        assert_eq!(world.state.nodes["n1"].volume_claims, []);
+    }
+}
+
 #[test]
 fn a_vanished_volume_keeps_its_claim_in_a_state_from_before_its_task_ran() {
     let mut world = with_database();
@@ -336,9 +397,12 @@ fn check_writer_stops_first(mut world: World) {
         let order = Some(docker::ServiceSpecUpdateConfigOrderEnum::START_FIRST);
         s.update_config = Some(docker::ServiceSpecUpdateConfig { order, ..Default::default() });
     });
+    let desired = |world: &World| Vec::from_iter(world.tasks("db").iter().map(|task| task.desired));
     world.settle();
-    let desired: Vec<TaskState> = world.tasks("db").iter().map(|task| task.desired).collect();
-    assert_eq!(desired, [TaskState::Shutdown, TaskState::Ready]);
+    assert_eq!(desired(&world), [TaskState::Running, TaskState::Ready]);
+    world.agents();
+    world.settle();
+    assert_eq!(desired(&world), [TaskState::Shutdown, TaskState::Ready]);
     let tasks = crate::assignment(&world.state, "n1").tasks;
     assert!(tasks.iter().all(|task| task.own_volumes == ["rows"]));
 }
