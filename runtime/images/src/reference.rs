@@ -113,6 +113,14 @@ impl Reference {
             .unwrap_or(short)
     }
 
+    /// The name under which nodes store and exchange the image. With a digest the tag is left out.
+    pub fn stored(&self) -> String {
+        match &self.digest {
+            Some(digest) => format!("{}@{digest}", self.repository),
+            None => self.to_string(),
+        }
+    }
+
     /// The name as Docker prints it, e.g. `busybox:latest`.
     pub fn familiar(&self) -> String {
         suffixed(self.familiar_repository(), self.tag.as_deref(), self.digest.as_deref())

@@ -53,8 +53,8 @@ impl ImageStore {
         Ok(pruned)
     }
 
-    /// Removes the spare tags of the selected images that containers use. `wanted` are the names by
-    /// which containers were created. An image without such a tag keeps its last one, as in Docker.
+    /// Removes the spare tags of the selected images that are in use. `wanted` are the names that
+    /// containers and services use. An image without such a tag keeps its last one, as in Docker.
     pub fn prune_tags(
         &self,
         selected: impl Fn(&Image) -> bool,
@@ -63,10 +63,12 @@ impl ImageStore {
         let parsed = |names: &[String]| {
             Vec::from_iter(names.iter().filter_map(|name| Reference::parse(name).ok()))
         };
-        let wanted = parsed(wanted);
         let writer = self.writer();
-        let (images, used) = (self.list()?, self.used()?);
+        let images = self.list()?;
+        let mut used = self.used()?;
         let mut index = self.index().clone();
+        used.extend(wanted.iter().filter_map(|name| index.resolve(name).ok()).map(str::to_owned));
+        let wanted = parsed(wanted);
         let mut changes = Vec::new();
         for image in images.iter().filter(|image| used.contains(&image.id) && selected(image)) {
             let mut spare = parsed(&image.repo_tags);

@@ -2,8 +2,8 @@
 use futures_util::stream::BoxStream;
 use shoal_common::boxed;
 use shoal_model::{
-    Availability, ControlCall, ControlError, ErrorKind, LogLine, LogOptions, LogSelector, State,
-    docker,
+    Availability, ControlCall, ControlError, ErrorKind, Holdings, LogLine, LogOptions, LogSelector,
+    State, docker,
 };
 use tokio::sync::watch;
 
@@ -73,6 +73,10 @@ pub trait Swarm: Send + Sync + 'static {
     async fn catch_up(&self) -> Result<(), ControlError> {
         Ok(())
     }
+
+    /// Returns those of this node's volumes and images that no service needs. Fails in bounded time
+    /// if the node is in a cluster and cannot find out.
+    async fn find_unneeded(&self, held: Holdings) -> Result<Holdings, ControlError>;
 
     /// On a manager: the version of its state, which grows with each transaction, and the leader's
     /// id, if known. `None` on other nodes.

@@ -32,6 +32,7 @@ mod pace;
 pub(crate) mod paths;
 pub(crate) mod publisher;
 pub(crate) mod registrations;
+mod unneeded;
 pub(crate) mod update_limiter;
 
 use parking_lot::{Mutex, MutexGuard};

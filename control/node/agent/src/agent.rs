@@ -33,7 +33,7 @@ use shoal_images::ImageStore;
 use shoal_lb::{Counters, FlowUsage};
 use shoal_links::{Links, LinksError};
 use shoal_model::{
-    AssignedTask, Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace,
+    AssignedTask, Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, Holdings,
     NodeAssignment, NodeDescription, NodeHealth, Overlay, Role, TaskState, TraceRequest,
 };
 use shoal_net::NetStatus;
@@ -324,6 +324,15 @@ impl Agent {
     /// Known managers: node id (empty if unknown) and address.
     pub fn managers(&self) -> Vec<(String, SocketAddr)> {
         self.config.selector().all().iter().map(|m| (m.id.clone(), m.addr)).collect()
+    }
+
+    /// Those of this node's volumes and images that no service needs.
+    ///
+    /// # Errors
+    /// If no leader responds, or it has an earlier version.
+    #[boxed]
+    pub async fn find_unneeded(&self, held: Holdings) -> Result<Holdings> {
+        crate::unneeded::find(&self.config, held).await
     }
 
     /// Gets the image of a task before that comes to this node.

@@ -44,6 +44,7 @@ mod session;
 mod starts;
 mod task_socket;
 mod traffic;
+mod unneeded;
 
 pub use agent::{Agent, AgentConfig, uplink};
 pub use assembler::{AssignmentAssembler, AssignmentUpdate};

@@ -23,17 +23,6 @@ pub struct Wanted {
     pub image: Option<String>,
 }
 
-impl Wanted {
-    /// The name that nodes exchange. With a digest the tag is left out.
-    pub(crate) fn known_as(&self) -> String {
-        let Reference { repository, digest, .. } = &self.name;
-        match digest {
-            Some(digest) => format!("{repository}@{digest}"),
-            None => self.name.to_string(),
-        }
-    }
-}
-
 /// Why an image could not be provided. `E` is the error of a pull.
 #[derive(Debug, thiserror::Error)]
 pub enum ProvideError<E> {
@@ -130,7 +119,7 @@ impl Exchange {
         pulled: bool,
         search: &mut Option<Search>,
     ) -> Result<bool, ImageError> {
-        let name = wanted.known_as();
+        let name = wanted.name.stored();
         let name = if pulled { name_of_pulled(&name) } else { name };
         *search = self.search(wanted, &name).await;
         while let Some(current) = search {

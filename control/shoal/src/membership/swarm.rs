@@ -8,8 +8,8 @@ use shoal_api::{LocalState, LogStream, Swarm, SwarmInfo};
 use shoal_common::boxed;
 use shoal_manager::Manager;
 use shoal_model::{
-    Availability, ControlCall, ControlError, ErrorKind, LogOptions, LogSelector, Role, State,
-    docker,
+    Availability, ControlCall, ControlError, ErrorKind, Holdings, LogOptions, LogSelector, Role,
+    State, docker,
 };
 use tokio::sync::watch;
 
@@ -85,6 +85,23 @@ impl Swarm for Membership {
 
     async fn catch_up(&self) -> Result<(), ControlError> {
         self.working_manager()?.control().catch_up().await
+    }
+
+    async fn find_unneeded(&self, held: Holdings) -> Result<Holdings, ControlError> {
+        let Some(member) = self.member() else {
+            if self.locked().is_some() || self.suspended().is_some() {
+                return Err(unavailable("this node has not resumed its membership"));
+            }
+            return Ok(held);
+        };
+        match member.manager() {
+            Some(manager)
+                if manager.failure().is_none() || manager.store().members().len() == 1 =>
+            {
+                manager.find_unneeded(held).await
+            }
+            _ => member.agent.find_unneeded(held).await.map_err(unknown),
+        }
     }
 
     fn progress(&self) -> Option<(watch::Receiver<u64>, Option<String>)> {

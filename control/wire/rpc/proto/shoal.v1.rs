@@ -481,6 +481,14 @@ pub struct ContainerReport {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ContainerReportAck {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Holdings {
+    #[prost(string, repeated, tag = "1")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// ids and names
+    #[prost(string, repeated, tag = "2")]
+    pub images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindNetworkRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -1660,6 +1668,28 @@ pub mod dispatcher_client {
                 .insert(GrpcMethod::new("shoal.v1.Dispatcher", "FindNetwork"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns those of the caller's volumes and images that no service needs.
+        pub async fn find_unneeded(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Holdings>,
+        ) -> std::result::Result<tonic::Response<super::Holdings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/shoal.v1.Dispatcher/FindUnneeded",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("shoal.v1.Dispatcher", "FindUnneeded"));
+            self.inner.unary(req, path, codec).await
+        }
         /// All single containers of the node that concern the HTTP proxy.
         pub async fn report_containers(
             &mut self,
@@ -1866,6 +1896,11 @@ pub mod dispatcher_server {
             tonic::Response<super::FindNetworkReply>,
             tonic::Status,
         >;
+        /// Returns those of the caller's volumes and images that no service needs.
+        async fn find_unneeded(
+            &self,
+            request: tonic::Request<super::Holdings>,
+        ) -> std::result::Result<tonic::Response<super::Holdings>, tonic::Status>;
         /// All single containers of the node that concern the HTTP proxy.
         async fn report_containers(
             &self,
@@ -2322,6 +2357,49 @@ pub mod dispatcher_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FindNetworkSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/shoal.v1.Dispatcher/FindUnneeded" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindUnneededSvc<T: Dispatcher>(pub Arc<T>);
+                    impl<T: Dispatcher> tonic::server::UnaryService<super::Holdings>
+                    for FindUnneededSvc<T> {
+                        type Response = super::Holdings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Holdings>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Dispatcher>::find_unneeded(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindUnneededSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -6,8 +6,8 @@ use futures_util::StreamExt;
 use shoal_common::boxed;
 use shoal_decisions::calls;
 use shoal_model::{
-    Availability, Change, ControlCall, ControlError, ErrorKind, LogLine, LogOptions, LogSelector,
-    Object, Rotations, State, Task, docker,
+    Availability, Change, ControlCall, ControlError, ErrorKind, Holdings, LogLine, LogOptions,
+    LogSelector, Object, Rotations, State, Task, docker,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -24,6 +24,14 @@ impl Swarm for MemorySwarm {
     fn read(&self, reader: &mut dyn FnMut(&State)) -> Result<(), ControlError> {
         reader(&self.manager()?.state);
         Ok(())
+    }
+
+    async fn find_unneeded(&self, mut held: Holdings) -> Result<Holdings, ControlError> {
+        let inner = self.inner();
+        let needs = shoal_decisions::needs(&inner.state, &inner.info.node_id);
+        held.volumes.retain(|name| !needs.has_volume(name));
+        held.images.retain(|name| !needs.has_image(name));
+        Ok(held)
     }
 
     fn progress(&self) -> Option<(watch::Receiver<u64>, Option<String>)> {

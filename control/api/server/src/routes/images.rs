@@ -15,6 +15,7 @@ use super::{
     auth, created,
     methods::{any, get, post},
     ok, progress,
+    unneeded::{Unneeded, id_and_names, with_warning},
 };
 use crate::{
     api_version::ApiVersion,
@@ -298,30 +299,35 @@ fn change(removed: Removed) -> Value {
     }
 }
 
-/// Removes images and tags that no container uses: by default only images without a tag.
+/// Removes images and tags that no container or service uses: by default only images without a tag.
 async fn prune(State(ctx): State<ApiContext>, params: Params) -> Answer {
     let filter = ImageFilter::parse_prune(params.get("filters"), now())?;
-    // No registry has a project's files. Workers have no state, and get them again from a manager.
-    let needed = ctx.read(|state| {
-        let files = state.services.values().flat_map(FilesImage::of_service);
-        Vec::from_iter(files.map(|files| files.image_id()))
-    });
-    let needed = needed.unwrap_or_default();
-    let selected = move |image: &Image| {
-        filter.names(image, created_at(image)).is_some() && !needed.contains(&image.id)
-    };
-    let mut wanted = Vec::new();
+    let selected = move |image: &Image| filter.names(image, created_at(image)).is_some();
+    let mut candidates = blocking(&ctx, ImageStore::list).await?;
+    candidates.retain(selected);
+    let Unneeded { names, warning } = Unneeded::among_images(&ctx, &candidates).await;
+    let is_needed = move |name: &&String| !names.images.contains(*name);
+    let mut wanted =
+        Vec::from_iter(candidates.iter().flat_map(id_and_names).filter(&is_needed).cloned());
     for container in ctx.runtime.list() {
         wanted.push(container.image);
         wanted.extend(container.mounts.into_iter().filter(|m| m.kind == "image").map(|m| m.name));
     }
     let (tags, pruned) = blocking(&ctx, move |images| {
-        Ok((images.prune_tags(&selected, &wanted)?, images.prune(&selected)?))
+        // The leader was not asked about a name that an image has got since.
+        let is_unchanged = |image: &Image| {
+            candidates
+                .iter()
+                .any(|asked| asked.id == image.id && asked.repo_tags == image.repo_tags)
+        };
+        let tags = images.prune_tags(is_unchanged, &wanted)?;
+        Ok((tags, images.prune(|image| !id_and_names(image).any(|name| is_needed(&name)))?))
     })
     .await?;
     let removed: Vec<Value> = tags.into_iter().chain(pruned.removed).map(change).collect();
     let removed = (!removed.is_empty()).then_some(removed);
-    Ok(ok(json!({ "ImagesDeleted": removed, "SpaceReclaimed": pruned.reclaimed })))
+    let response = json!({ "ImagesDeleted": removed, "SpaceReclaimed": pruned.reclaimed });
+    Ok(ok(with_warning(response, warning)))
 }
 
 /// Pushes an image, or without a tag all images of its repository.

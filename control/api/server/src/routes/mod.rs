@@ -38,6 +38,7 @@ mod swarm;
 mod system;
 mod tasks;
 mod ui;
+mod unneeded;
 mod unsupported;
 pub(crate) mod volume_archives;
 mod volume_recovery;

@@ -3,6 +3,7 @@ use super::{
     created, labels,
     methods::{get, post},
     no_content, ok,
+    unneeded::{Unneeded, with_warning},
 };
 use crate::{
     api_version::ApiVersion,
@@ -79,9 +80,14 @@ async fn list(State(ctx): State<ApiContext>, params: Params) -> Answer {
             format!("this node also holds {copy}; run `shoal status` for the steps to recover")
         }));
     }
+    // Cleanup scripts pass the dangling volumes to `volume rm`.
+    if let Some(dangling) = dangling {
+        let Unneeded { names, warning } = Unneeded::among_volumes(&ctx, &listing.volumes).await;
+        listing.volumes.retain(|volume| dangling == names.volumes.contains(&volume.name));
+        listing.warnings.extend(warning);
+    }
     let wanted = listing.volumes.iter().filter(|v| {
-        dangling.is_none_or(|dangling| dangling == (v.containers == 0))
-            && filters.exact("driver", &v.driver)
+        filters.exact("driver", &v.driver)
             && filters.pattern("name", &v.name)
             && has_labels(&filters, v)
     });
@@ -133,10 +139,13 @@ async fn prune(
 ) -> Answer {
     let filters = Filters::parse(params.get("filters"), &["all", "label", "label!"])?;
     let all = filters.flag("all")?.unwrap_or(version < PRUNES_ANONYMOUS);
+    let listing = blocking(&ctx, Volumes::list).await?;
+    let Unneeded { names, warning } = Unneeded::among_volumes(&ctx, &listing.volumes).await;
     let pruned = blocking(&ctx, move |volumes| {
         volumes.prune(|volume| {
             let label = |name: &str| volume.labels.get(name).map(String::as_str);
             (all || volume.labels.contains_key(ANONYMOUS_LABEL))
+                && names.volumes.contains(&volume.name)
                 && has_labels(&filters, volume)
                 && !(filters.has("label!") && filters.labels("label!", label))
         })
@@ -147,5 +156,5 @@ async fn prune(
     if !spared.is_empty() {
         response["VolumesKept"] = json!(spared);
     }
-    Ok(ok(response))
+    Ok(ok(with_warning(response, warning)))
 }

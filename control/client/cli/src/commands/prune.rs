@@ -47,6 +47,9 @@ impl Kind {
                  it: `shoal volume rm {kept}`"
             );
         }
+        for warning in list(&answer, "/Warnings").iter().filter_map(Value::as_str) {
+            eprintln!("WARNING: {warning}");
+        }
         Ok(number(&answer, "/SpaceReclaimed"))
     }
 }

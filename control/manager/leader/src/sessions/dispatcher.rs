@@ -20,6 +20,7 @@ use crate::{
         messages::{messages, next_packed},
         publisher::{AssignmentPublisher, CommonSettings},
         registrations::RegistrationLimiter,
+        unneeded,
         update_limiter::{UpdateLimiter, UpdatePermit},
     },
 };
@@ -35,10 +36,11 @@ use shoal_rpc::{
     AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest, BanPart,
     CallBackRequest, CallBackTicket, ChangeBansReply, ChangeBansRequest, ContainerReport,
     ContainerReportAck, FindNetworkReply, FindNetworkRequest, FollowHttpRequest, HealthReport,
-    HealthReportAck, HeartbeatAck, Hello, HttpEntries, LeaveReply, LeaveRequest, LogAck, LogBatch,
-    ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings, TaskStatuses, Tls,
-    TrafficAck, TrafficReport, TrustedRoots, WatchBansRequest, agent_message::Kind as FromAgent,
-    announcement::News, dispatcher_server::Dispatcher, manager_message::Kind,
+    HealthReportAck, HeartbeatAck, Hello, Holdings, HttpEntries, LeaveReply, LeaveRequest, LogAck,
+    LogBatch, ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings,
+    TaskStatuses, Tls, TrafficAck, TrafficReport, TrustedRoots, WatchBansRequest,
+    agent_message::Kind as FromAgent, announcement::News, dispatcher_server::Dispatcher,
+    manager_message::Kind,
 };
 use shoal_store::Store;
 use std::{
@@ -181,6 +183,14 @@ impl Dispatcher for DispatcherService {
         let found = attachments::find(&self.0.store, &request.get_ref().name);
         let network = found.map(|network| json(&network)).transpose()?.unwrap_or_default();
         Ok(Response::new(FindNetworkReply { network }))
+    }
+
+    async fn find_unneeded(
+        &self,
+        request: Request<Holdings>,
+    ) -> Result<Response<Holdings>, Status> {
+        let node = Peer::of(&request)?.node()?.node_id.clone();
+        unneeded::respond(&self.0, &node, request.into_inner()).await.map(Response::new)
     }
 
     async fn report_containers(

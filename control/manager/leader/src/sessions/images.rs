@@ -11,7 +11,7 @@ use shoal_common::boxed;
 use shoal_decisions::{HeldImage, ImageDirectory};
 use shoal_identity::{Members, MembershipStatus, Peer};
 use shoal_images::Reference;
-use shoal_model::{ClusterStatus, Role, State, docker};
+use shoal_model::{ClusterStatus, Holdings, Role, State, docker};
 use shoal_rpc::{
     ImageMessage, ImageSource, MemberReply, MemberRequest, ReleaseReply, ReleaseRequest,
     image_message::Kind, images_server::Images,
@@ -139,30 +139,6 @@ pub fn image_name(spec: &docker::ServiceSpec) -> Option<&str> {
     spec.task_template.as_ref()?.container_spec.as_ref()?.image.as_deref()
 }
 
-/// Whether the present or the previous version of a service runs the image or mounts it.
-fn is_used(state: &State, image: &ReleaseRequest) -> bool {
-    let is_named = |name: &str| {
-        let normal = Reference::parse(name).map(|name| match &name.digest {
-            Some(digest) => format!("{}@{digest}", name.repository),
-            None => name.to_string(),
-        });
-        normal.is_ok_and(|name| image.names.contains(&name))
-            || image
-                .id
-                .trim_start_matches("sha256:")
-                .starts_with(name.trim_start_matches("sha256:"))
-    };
-    state.services.values().any(|service| {
-        let specs = service.previous_spec.iter().chain([&service.spec]);
-        let mut containers =
-            specs.filter_map(|spec| spec.task_template.as_ref()?.container_spec.as_ref());
-        service.image_id.iter().chain(&service.previous_image_id).any(|id| *id == image.id)
-            || shoal_model::binds::FilesImage::of_service(service)
-                .any(|it| it.image_id() == image.id)
-            || containers.any(|container| container.image.iter().any(|name| is_named(name)))
-    })
-}
-
 impl Manager {
     /// The id of a service's image, if its name is a tag that was loaded from an archive on a
     /// manager's node.
@@ -223,7 +199,10 @@ impl Images for ImagesService {
         let (node, term) = (Peer::of(&request)?.node()?.node_id.clone(), self.0.term()?);
         let image = request.into_inner();
         self.0.store.barrier().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let released = !self.0.store.read(|state| is_used(state, &image))
+        let images = image.names.into_iter().chain([image.id.clone()]).collect();
+        let held = Holdings { images, ..Holdings::default() };
+        let released = held.images.len() <= Holdings::MAX_PER_REQUEST
+            && super::unneeded::unneeded(&self.0.store, &node, held.clone()) == held
             && term.image_sources.streams().directory.handle_release(
                 &node,
                 &image.id,

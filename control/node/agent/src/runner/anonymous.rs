@@ -30,7 +30,7 @@ impl RunnerContext {
             }
             volume.name = kept_anonymous_name(&prefix, &volume.target);
             volume.named = true;
-            // `volume prune` removes it once no container uses it, as after `compose down`.
+            // `volume prune` removes it once its service is removed, as after `compose down`.
             volume.labels.insert(ANONYMOUS_LABEL.to_owned(), KEPT_ANONYMOUS.to_owned());
             if volume.driver.is_empty() {
                 LOCAL.clone_into(&mut volume.driver);

@@ -10,8 +10,8 @@ use shoal_identity::{
 use shoal_model::{Role, Timestamp};
 use shoal_rpc::{
     AgentMessage, AttachReply, AttachRequest, FindNetworkReply, FindNetworkRequest, HealthReport,
-    HealthReportAck, IssueReply, IssueRequest, LeaveReply, LeaveRequest, LogAck, LogBatch, LogLine,
-    ManagerMessage, PathReport, PathReportAck, RootReply, RootRequest,
+    HealthReportAck, Holdings, IssueReply, IssueRequest, LeaveReply, LeaveRequest, LogAck,
+    LogBatch, LogLine, ManagerMessage, PathReport, PathReportAck, RootReply, RootRequest,
     certificates_client::CertificatesClient,
     certificates_server::{Certificates, CertificatesServer},
     dispatcher_client::DispatcherClient,
@@ -115,6 +115,10 @@ impl Dispatcher for Manager {
         _: Request<FindNetworkRequest>,
     ) -> Result<Response<FindNetworkReply>, Status> {
         Ok(Response::new(FindNetworkReply::default()))
+    }
+
+    async fn find_unneeded(&self, _: Request<Holdings>) -> Result<Response<Holdings>, Status> {
+        Ok(Response::new(Holdings::default()))
     }
 
     async fn report_containers(

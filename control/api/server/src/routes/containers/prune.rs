@@ -2,7 +2,7 @@
 use super::{ok, views};
 use crate::{
     context::ApiContext,
-    convert::containers::is_active,
+    convert::containers::{TASK_LABEL, is_active},
     error::{Answer, ApiError},
     events::{Event, now},
     filters::PruneFilter,
@@ -10,6 +10,7 @@ use crate::{
 };
 use axum::{Extension, extract::State};
 use serde_json::json;
+use shoal_containers::ContainerState;
 use shoal_model::Timestamp;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -31,7 +32,10 @@ pub(super) async fn prune(
         let created = container.info.created.timestamp_nanos_opt().unwrap_or(0);
         let labels = container.labels();
         let label = |name: &str| labels.get(name).copied();
-        if is_active(&container.info) || !filter.selects(Timestamp(created), label) {
+        // A prepared task waits for its predecessor, or for its restart delay.
+        let is_prepared =
+            container.info.state == ContainerState::Created && label(TASK_LABEL).is_some();
+        if is_prepared || is_active(&container.info) || !filter.selects(Timestamp(created), label) {
             continue;
         }
         let id = &container.info.id;
