@@ -364,6 +364,7 @@ fn manager_addresses(member: &Member) -> Vec<SocketAddr> {
 /// Removes the Raft store.
 pub(crate) fn remove_store(state_dir: &Path) -> Result<()> {
     let raft = state_dir.join("raft");
+    shoal_manager::Reserve::of(&raft).remove().context("remove the manager's disk reserve")?;
     match std::fs::remove_dir_all(&raft) {
         Err(e) if e.kind() != ErrorKind::NotFound => {
             Err(e).with_context(|| format!("remove {}", raft.display()))

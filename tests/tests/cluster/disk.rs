@@ -1,5 +1,6 @@
 //! A manager with a full disk. Each test has its own cluster.
 
+use crate::fixture::{sh, sh_until};
 use anyhow::ensure;
 use serde_json::json;
 use shoal_tests::{Cluster, WEB_IMAGE, patiently, wait_for, web_image};
@@ -26,10 +27,12 @@ fn a_manager_with_a_full_disk_says_so_and_has_all_that_was_acknowledged_when_the
     let directory = node.data_root().join("swarm").display().to_string();
     let run = |command: &[&str]| node.run(command).unwrap().ok().unwrap();
     run(&["mkdir", "-p", &directory]);
-    run(&["mount", "-t", "tmpfs", "-o", "size=16m", "disk", &directory]);
+    run(&["mount", "-t", "tmpfs", "-o", "size=256m", "disk", &directory]);
     node.start_daemon().unwrap();
     let addr = node.addr().to_string();
     node.docker(&["swarm", "init", "--advertise-addr", &addr]).unwrap().ok().unwrap();
+    sh_until(node, "ls swarm/raft.reserve | wc -l", "64");
+    sh(node, "fallocate -l 240M swarm/filler");
 
     let mut acknowledged = Vec::new();
     let refused = (0..MAX_WRITES).find_map(|number| {
@@ -44,6 +47,11 @@ fn a_manager_with_a_full_disk_says_so_and_has_all_that_was_acknowledged_when_the
     let refused = refused.expect("the disk is full before that");
     assert!(refused.status >= 500, "{refused:?}");
     assert!(!acknowledged.is_empty());
+    assert!(refused.body.contains("the leader's disk is full"), "{refused:?}");
+    node.docker(&["service", "rm", &acknowledged.pop().unwrap()]).unwrap().ok().unwrap();
+    // Updates are still accepted, and use up the reserve.
+    let update = |_| node.shoal(&["service", "update", "-d", "--force", "service-0"]).unwrap();
+    assert!((0..MAX_WRITES).map(update).any(|outcome| !outcome.status.success()));
     let info = ["info", "--format", "{{.Swarm.LocalNodeState}}: {{.Swarm.Error}}"];
     let output = wait_for("the manager to show the reason", patiently(), || {
         let output = node.docker(&info)?.ok()?;
@@ -67,7 +75,7 @@ fn a_manager_with_a_full_disk_says_so_and_has_all_that_was_acknowledged_when_the
         node.docker(command).unwrap().ok().unwrap();
     }
 
-    run(&["mount", "-o", "remount,size=64m", &directory]);
+    sh(node, "rm swarm/filler");
     node.restart_daemon().unwrap();
     wait_for("it to manage again", patiently(), || node.docker(&["node", "ls"])?.ok()).unwrap();
     let listing = node.docker(&["service", "ls", "--format", "{{.Name}}"]).unwrap().ok().unwrap();
@@ -94,8 +102,10 @@ fn a_daemon_that_starts_on_a_full_disk_keeps_its_containers_and_manages_when_the
     let task = cluster.wait_for_tasks("up", 1, patiently()).unwrap();
 
     let filler = format!("{directory}/filler");
-    run(&["sh", "-c", &format!("cat /dev/zero >{filler}; sync; true")]);
     node.kill_daemon().unwrap();
+    // With its reserve, the manager would start.
+    sh(node, "rm -r swarm/raft.reserve");
+    run(&["sh", "-c", &format!("cat /dev/zero >{filler}; sync; true")]);
     node.start_daemon().unwrap();
     let info = ["info", "--format", "{{.Swarm.LocalNodeState}}: {{.Swarm.Error}}"];
     let output = wait_for("the full disk to be named", patiently(), || {

@@ -130,9 +130,9 @@ fn a_single_manager_that_lost_its_store_says_what_to_do() {
     assert!(cluster.remove().0.is_empty());
 }
 
-/// Writes more than fits into the space that managers have allocated for their logs.
+/// Writes more than fits into the space that managers have allocated for their logs and small reserves.
 pub(crate) fn exceed_allocated_log(manager: &Node) -> anyhow::Result<()> {
-    for number in 0..40 {
+    for number in 0..60 {
         let spec = json!({
             "Name": format!("filler-{number}"),
             "Labels": { "filler": "x".repeat(60_000) },

@@ -3,7 +3,7 @@ use crate::{
     InitRequest, ManagerError,
     api::forward::ControlService,
     ca::certificates::CertificatesService,
-    clock, cluster,
+    clock, cluster, disk_space,
     error::chain,
     feature::{self, Installed, ManagerFeature},
     leader::{self, FirstTerm, Term},
@@ -17,7 +17,7 @@ use crate::{
     supervise::Supervisor,
 };
 use parking_lot::Mutex;
-use shoal_common::{boxed, has_panicked, spawn_blocking, unless_missing};
+use shoal_common::{boxed, has_panicked, unless_missing};
 use shoal_identity::{
     ControlListener, Dialer, NodeCertificate, RaftListener, RelayHandler, Switchboard,
     server_config,
@@ -30,7 +30,7 @@ use shoal_rpc::{
 };
 use shoal_store::{Store, StoreConfig, StoreError, UnlockKey};
 use std::{
-    fs::{self, File},
+    fs,
     future::pending,
     io,
     net::SocketAddr,
@@ -61,10 +61,6 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause between two attempts to open them.
 const TAKEOVER_RETRY: Duration = Duration::from_millis(100);
-
-/// Free disk space that is needed to restart a manager whose store has failed. It is four times the
-/// size of the write-ahead log. With less, the store would fail again at once.
-const MIN_FREE_BYTES: u64 = 4 << 20;
 
 /// Paths and addresses of a manager.
 #[derive(Clone, Debug)]
@@ -203,7 +199,7 @@ impl Manager {
     /// The reason why it could not, for example a full disk.
     #[boxed]
     pub async fn check_free_space(state_dir: &Path) -> Result<(), ManagerError> {
-        Ok(check_free_space(state_dir.join("room")).await?)
+        Ok(disk_space::check_room(&state_dir.join("raft")).await?)
     }
 
     /// Makes this manager the only one of its cluster, and keeps the state it has. This recovers a
@@ -526,6 +522,7 @@ impl Start {
             }
         }));
         let supervisor = Supervisor { tasks: &shared.tasks, stop: &shared.stop };
+        supervisor.start("the disk reserve", shared.dir.clone(), disk_space::keep_reserve);
         feature::start_with_manager(&Manager(shared.clone()), &supervisor);
         Manager(shared)
     }
@@ -599,21 +596,6 @@ where
             result => return result,
         }
     }
-}
-
-/// Writes and removes a file of [`MIN_FREE_BYTES`].
-async fn check_free_space(path: PathBuf) -> Result<(), StoreError> {
-    let probe = path.clone();
-    let written = spawn_blocking(move || {
-        let written = File::create(&probe).and_then(|file| {
-            io::copy(&mut io::Read::take(io::repeat(0), MIN_FREE_BYTES), &mut &file)?;
-            file.sync_all()
-        });
-        let removed = fs::remove_file(&probe);
-        written.and(removed)
-    });
-    let written = written.await.unwrap_or_else(|ended| Err(io::Error::other(ended)));
-    written.map_err(|source| StoreError::File { action: "write", path, source })
 }
 
 /// Removes a store. It is renamed first, because a store with missing files would look damaged.

@@ -12,6 +12,7 @@ use crate::{
     error::{DiskError, StoreError},
     join_index::JoinIndex,
     keys::Keys,
+    reserve::{CoveredFile, Reserve},
     snapshots::Snapshots,
     types::{LogId, ManagerId, SnapshotMeta, Vote},
     vault::Vault,
@@ -77,7 +78,10 @@ pub(crate) struct Disk {
 impl Disk {
     /// Opens the files in `dir`, which only their owner may read.
     pub(crate) fn open(dir: &Path, keys: &Keys, create: bool) -> Result<Disk, StoreError> {
-        Disk::open_with(dir, keys, create, |file| environment::file(dir, file))
+        Disk::open_with(dir, keys, create, |file| CoveredFile {
+            file: environment::file(dir, file),
+            reserve: Reserve::of(dir),
+        })
     }
 
     /// Opens the files with a wrapper around the database file and the write-ahead log, in this

@@ -308,6 +308,29 @@ impl Drop for Small {
 }
 
 #[tokio::test]
+async fn a_full_disk_that_keeps_filling_does_not_stop_a_store_with_a_reserve() {
+    let dir = tempfile::tempdir().unwrap();
+    let small = Small::mount(dir.path());
+    small.grow();
+    let config = StoreConfig { snapshot_interval: 40, ..config(dir.path()) };
+    let store = bootstrap(config.clone()).await;
+    let reserve = crate::Reserve::of(&config.dir);
+    fs::create_dir(reserve.directory()).unwrap();
+    reserve.pieces().for_each(|piece| fs::write(piece, vec![0; 768 << 10]).unwrap());
+    let mut filler = fs::File::create(dir.path().join("filler")).unwrap();
+    let name: String = (0..20_000).map(|_| rand::random_range('a'..='z')).collect();
+    for number in 0..100 {
+        io::copy(&mut io::repeat(0), &mut filler).unwrap_err();
+        store.propose(vec![put(&format!("n{number}"), 0, &name)]).await.unwrap();
+    }
+    store.shutdown().await;
+    assert!(reserve.pieces().any(|piece| !piece.exists()));
+    let store = open(config).await.unwrap();
+    assert_eq!(ids(&store).len(), 100);
+    store.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_full_disk_stops_the_store_and_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let small = Small::mount(dir.path());

@@ -47,6 +47,7 @@ mod pace;
 mod proposals;
 mod recent;
 mod recovery;
+mod reserve;
 mod round_trips;
 mod runtime;
 mod seal;
@@ -81,6 +82,7 @@ pub use keys::{KeyError, Keys, UnlockKey};
 pub use leadership::Leadership;
 pub use members::Member;
 pub use proposals::MAX_PROPOSAL_BYTES;
+pub use reserve::Reserve;
 pub use transport::{MAX_CALL_BYTES, NoTransport, RaftCall, Transport, TransportError};
 
 use crate::{

@@ -8,6 +8,7 @@
 
 use crate::{
     error::DiskError,
+    reserve::Reserve,
     seal::{Label, OVERHEAD},
     types::SnapshotMeta,
     vault::Vault,
@@ -48,15 +49,12 @@ impl Snapshots {
         let path = self.dir.join(&name);
         let description = postcard::to_stdvec(meta)
             .map_err(|e| DiskError::Format { what: "snapshot", source: e.into() })?;
-        let written = self.write_file(&path, &name, &description, data, vault);
-        match written {
-            Ok(()) => Ok(name),
-            Err(source) => {
-                // The partial file may be what fills the disk.
-                drop(fs::remove_file(&path));
-                Err(DiskError::File { action: "write", path, source })
-            }
-        }
+        let written = Reserve::of(&self.dir).cover(|| {
+            let written = self.write_file(&path, &name, &description, data, vault);
+            // The partial file may be what fills the disk.
+            written.inspect_err(|_| drop(fs::remove_file(&path)))
+        });
+        written.map(|()| name).map_err(|source| DiskError::File { action: "write", path, source })
     }
 
     fn write_file(

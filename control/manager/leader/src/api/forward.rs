@@ -239,6 +239,7 @@ impl Manager {
 
     /// Carries out a user's change. Returns the id of the object that was created, or null.
     async fn change(&self, call: ControlCall) -> Result<Value, ControlError> {
+        crate::disk_space::admit(self.store(), &self.0.dir, &call).await?;
         crate::leader::format::prepare_for(self.store(), &call).await.map_err(from_store)?;
         match call {
             ControlCall::UpdateSwarm { version, spec, rotate } => {
