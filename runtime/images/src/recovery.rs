@@ -5,10 +5,12 @@
 //! a copy of the index.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
 use std::path::Path;
 
-use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
+use rustix::fs::{RenameFlags, renameat_with};
+use shoal_common::{Durability, JsonFile, OnDamage, is_disk_full, replace_file};
 
 use crate::configuration;
 use crate::digest::{digest_of, hex_of};
@@ -59,10 +61,28 @@ pub(crate) fn read(root: &Path) -> Result<(Index, Option<Recovery>), ImageError>
 pub(crate) fn write(root: &Path, index: &Index) -> Result<(), ImageError> {
     let bytes = serde_json::to_vec_pretty(index).expect("maps of strings always serialise");
     let path = root.join(INDEX);
-    replace_file(&path, &bytes, Durability::PowerCut).at("write", &path)?;
+    if let Err(error) = replace_file(&path, &bytes, Durability::PowerCut) {
+        let fits =
+            || fs::metadata(root.join(COPY)).is_ok_and(|copy| copy.len() >= bytes.len() as u64);
+        let written =
+            if is_disk_full(&error) && fits() { write_over_copy(root, &bytes) } else { Err(error) };
+        return written.at("write", &path);
+    }
     // Needed only if the index is damaged. An older one is better than none.
     let _ = replace_file(&root.join(COPY), &bytes, Durability::ProcessEnd);
     Ok(())
+}
+
+/// Needs no free space, so that images can be removed from a full disk. The previous index becomes
+/// the copy.
+fn write_over_copy(root: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut copy = File::options().write(true).open(root.join(COPY))?;
+    copy.write_all(bytes)?;
+    copy.set_len(bytes.len() as u64)?;
+    copy.sync_all()?;
+    let directory = File::open(root)?;
+    renameat_with(&directory, COPY, &directory, INDEX, RenameFlags::EXCHANGE)?;
+    directory.sync_all()
 }
 
 /// The images whose configuration is intact and whose layers are all there.

@@ -233,6 +233,24 @@ impl Drop for Small {
 }
 
 #[test]
+fn a_full_disk_does_not_prevent_a_prune() {
+    let disk = Small::new("24m");
+    let root = disk.0.path().join("images");
+    let store = ImageStore::open(&root).unwrap();
+    for name in ["kept:1", "pruned:1"] {
+        let layers = [layer(&[("name", name.as_bytes())])];
+        let archive = testimage::docker_archive(name, json!({}), &layers).unwrap();
+        store.load(archive.as_slice()).unwrap();
+    }
+    store.sync().unwrap();
+    fs::write(disk.0.path().join("filler"), vec![1; 24 << 20]).unwrap_err();
+    store.prune(|image| image.repo_tags == ["pruned:1"]).unwrap();
+    drop(store);
+    let left = ImageStore::open(&root).unwrap().list().unwrap();
+    assert_eq!(Vec::from_iter(left.into_iter().flat_map(|image| image.repo_tags)), ["kept:1"]);
+}
+
+#[test]
 fn a_full_disk_is_reported_and_keeps_no_partial_layers() {
     let disk = Small::new("24m");
     let store = ImageStore::open(&disk.0.path().join("images")).unwrap();
