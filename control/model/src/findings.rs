@@ -292,7 +292,11 @@ impl ClusterStatus {
         mut findings: Vec<Finding>,
     ) -> ClusterStatus {
         findings.sort_by(|a, b| {
-            let key = |f: &Finding| (f.severity, f.fault);
+            // A full disk causes many of the other problems.
+            let key = |f: &Finding| {
+                let is_full_disk = f.fault == Fault::DiskFull && f.severity == Severity::Critical;
+                (!is_full_disk, f.severity, f.fault)
+            };
             key(a).cmp(&key(b)).then_with(|| a.object.cmp(&b.object))
         });
         let omitted = findings.len().saturating_sub(Self::MAX_FINDINGS);

@@ -64,7 +64,10 @@ pub fn without_leader(
 ) -> ClusterStatus {
     // Its agent gets no answer from a leader, either.
     let mut findings = own_findings(&OwnNode { session_error: "", ..node.clone() }, now);
-    findings.push(quorum_lost(others, since));
+    // No election helps if the only manager has failed.
+    if !others.is_empty() || node.manager_error.is_empty() {
+        findings.push(quorum_lost(others, since));
+    }
     ClusterStatus::new(now, None, findings)
 }
 

@@ -48,6 +48,20 @@ fn problems_with_readiness_checks_are_reported_without_a_leader() {
 }
 
 #[test]
+fn the_full_disk_of_the_only_manager_is_the_first_finding() {
+    let disks = vec![shoal_model::NearlyFullDisk { full: true, ..Default::default() }];
+    let health = NodeHealth { disks, ..NodeHealth::default() };
+    let node = OwnNode {
+        manager_error: "No space left on device",
+        health: Some(&health),
+        ..own(OwnMembership::Member, "")
+    };
+    let status = without_leader(&node, &[], None, Timestamp(9));
+    let faults = Vec::from_iter(status.findings.iter().map(|finding| finding.fault));
+    assert_eq!(faults, [Fault::DiskFull, Fault::ManagerFailed]);
+}
+
+#[test]
 fn a_lost_quorum_names_the_managers_that_do_not_answer() {
     let manager = |name: &str, error: Option<&str>| ManagerContact {
         hostname: name.to_owned(),
