@@ -9,6 +9,8 @@
 //! Tags reported by workers do not count: otherwise a worker could choose the images of other
 //! nodes. Digests reported by workers count, but are marked, and the receiving node must verify
 //! them.
+mod second_copy;
+
 use shoal_model::{Fault, Finding, MAX_OFFERED_IMAGES, Severity, State};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -28,6 +28,7 @@ mod features;
 mod forwarding;
 mod generic;
 mod host_check;
+mod image_copies;
 mod image_gc;
 mod image_source;
 mod installation;

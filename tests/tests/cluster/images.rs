@@ -108,6 +108,13 @@ fn a_service_s_nodes_pull_its_image_with_its_credentials() {
     registry.stop().unwrap();
     scene.docker(&["service", "scale", "-d", "img-app=3"]);
     cluster.wait_for_tasks("img-app", 3, patiently()).unwrap();
+
+    // The login may expire, so a node without a task gets a copy.
+    let inspect = ["image", "inspect", pinned.as_str().unwrap()];
+    wait_for("a second copy of the image", patiently(), || {
+        cluster.node(1).docker(&inspect)?.ok().or_else(|_| cluster.node(2).docker(&inspect)?.ok())
+    })
+    .unwrap();
 }
 
 #[test]

@@ -59,6 +59,7 @@ pub use events::Events;
 pub use image_source::ImageSource;
 pub use metrics::{Metrics, metrics_router, with_service_names};
 pub use router::{cluster_routers, read_only_router, router};
+pub use routes::image_copies::request_image_copy;
 pub use serve::{serve, serve_each};
 pub use server::{Listener, ServerTls, TlsFiles, serve_connection, serve_metrics};
 pub use task_usage::{TaskUsage, task_usage};

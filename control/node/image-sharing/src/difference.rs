@@ -45,7 +45,7 @@ pub(crate) fn messages(sent: &Inventory, now: &Inventory, addr: &str) -> Vec<Ima
 }
 
 /// The form in which the leader knows a tag that came from a registry.
-pub(crate) fn name_of_pulled(name: &str) -> String {
+pub fn name_of_pulled(name: &str) -> String {
     format!("~{name}")
 }
 

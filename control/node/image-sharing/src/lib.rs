@@ -24,6 +24,7 @@ mod proof;
 mod provide;
 mod uplink;
 
+pub use difference::name_of_pulled;
 pub use layers::Uploads;
 pub use provide::{ProvideError, Wanted};
 

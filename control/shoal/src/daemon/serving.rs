@@ -1,8 +1,8 @@
 //! The last steps of the start, the API, and the shutdown.
 use super::{api_sockets::ApiSockets, background::Background, engine::Engine, node::Node};
 use crate::{
-    arguments::DaemonArguments, features, image_gc::ImageGc, image_source::OtherNodes, memory,
-    metrics, reload::Reload,
+    arguments::DaemonArguments, features, image_copies, image_gc::ImageGc,
+    image_source::OtherNodes, memory, metrics, reload::Reload,
 };
 use axum::Router;
 use shoal_api::{
@@ -73,7 +73,7 @@ pub(super) fn api_context(arguments: &DaemonArguments, engine: Engine, node: &No
     }
 }
 
-/// Starts the tasks that delete unused images, maintain guests and reload the configuration.
+/// Starts the tasks that delete and copy images, maintain guests and reload the configuration.
 pub(super) fn start_maintenance(
     arguments: &DaemonArguments,
     reload: Reload,
@@ -84,6 +84,7 @@ pub(super) fn start_maintenance(
     let directory = arguments.data_root.join("images");
     let image_gc = ImageGc { settings: arguments.image_gc, directory, ctx: ctx.clone() };
     background.chores.spawn(boxed(image_gc.run()));
+    background.chores.spawn(boxed(image_copies::keep(ctx.clone(), Arc::clone(&node.membership))));
     background.chores.spawn(boxed(memory::idle::release_unused()));
     let swarm = Arc::clone(&ctx.swarm);
     let has_left = move || swarm.info().local_state == LocalState::Inactive;

@@ -2,7 +2,7 @@
 //! of Docker's API.
 use super::{done, images::blocking, methods::post, ok};
 use crate::{
-    cluster::Cluster,
+    cluster::{Cluster, NodeApis},
     context::ApiContext,
     error::{Answer, ApiError},
     params::{self, Params},
@@ -14,8 +14,8 @@ use axum::{
 };
 use serde_json::json;
 use shoal_images::{ImageError, Reference};
-use shoal_model::{Node, NodeState};
-use std::time::Duration;
+use shoal_model::{ControlError, ErrorKind, Node, NodeState};
+use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 /// With two more managers, each majority of up to five has a copy.
@@ -67,6 +67,23 @@ async fn copy(
         }
     }
     Ok(ok(json!({ "Nodes": nodes, "Warnings": warnings })))
+}
+
+/// Makes another node fetch an image from the nodes that have it.
+///
+/// # Errors
+/// If the node is unreachable, or cannot get or store the image.
+#[shoal_common::boxed]
+pub async fn request_image_copy(
+    ctx: ApiContext,
+    nodes: Arc<dyn NodeApis>,
+    node: Node,
+    name: Reference,
+) -> Result<(), ControlError> {
+    let cluster = Cluster::new(ctx, nodes, Router::new());
+    let results = cluster.post_each(&[node], &format!("{FETCHES}/{}", name.stored())).await;
+    let result: Result<(), ApiError> = results.into_iter().collect();
+    result.map_err(|error| ControlError::new(ErrorKind::Unavailable, error.to_string()))
 }
 
 /// With `id`, the name stands for that image afterwards.

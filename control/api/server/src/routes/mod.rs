@@ -16,7 +16,7 @@ mod exec;
 mod guests;
 mod hosts;
 mod http;
-mod image_copies;
+pub(crate) mod image_copies;
 mod images;
 mod labels;
 mod log_level;

@@ -11,7 +11,7 @@ use shoal_common::boxed;
 use shoal_decisions::{HeldImage, ImageDirectory};
 use shoal_identity::{Members, MembershipStatus, Peer};
 use shoal_images::Reference;
-use shoal_model::{ClusterStatus, Holdings, Role, State, docker};
+use shoal_model::{ClusterStatus, Holdings, Node, Role, Service, State, docker};
 use shoal_rpc::{
     ImageMessage, ImageSource, MemberReply, MemberRequest, ReleaseReply, ReleaseRequest,
     image_message::Kind, images_server::Images,
@@ -159,6 +159,17 @@ impl Manager {
     /// does not lead.
     pub fn image_of(&self, name: &str) -> Option<String> {
         self.0.term.borrow().as_ref()?.image_sources.image_of(name)
+    }
+
+    /// See [`ImageDirectory::copy_targets`]. Empty on a manager that does not lead.
+    pub fn image_copy_targets<'a>(
+        &self,
+        state: &'a State,
+        service: &Service,
+        name: &str,
+    ) -> Vec<&'a Node> {
+        let Some(term) = self.0.term.borrow().clone() else { return Vec::new() };
+        term.image_sources.streams().directory.copy_targets(state, service, name, self.node_id())
     }
 
     /// Nodes that have an image. Empty on a manager that does not lead.
