@@ -67,6 +67,7 @@ mod overlay;
 mod patroni;
 mod plugins;
 mod policies;
+mod prunes;
 mod publish;
 mod purge;
 mod ranges;

@@ -1,0 +1,43 @@
+//! Prunes while a service has no container.
+
+use crate::{
+    fixture::{own_swarm, sh, sh_until},
+    status::advised,
+};
+
+const PRUNE: &str = "shoal system prune -af --volumes 2>&1; shoal volume prune -af 2>&1";
+const HOLDINGS: &str = "echo $(shoal volume ls -q; shoal images --format '{{.Repository}}')";
+
+#[test]
+fn a_prune_leaves_what_a_service_without_tasks_needs() {
+    let cluster = own_swarm(2);
+    let manager = cluster.node(0);
+    let worker = cluster.node(1);
+    sh(
+        manager,
+        "shoal service create -d --name db --constraint node.role==worker --mount src=rows,dst=/d \
+         shoal-web:1",
+    );
+    sh_until(manager, "shoal volume where", "rows");
+    sh(manager, "shoal service scale -d db=0");
+    sh_until(worker, "shoal ps -aq | wc -l", "0");
+    sh(worker, "shoal volume create spare; shoal tag shoal-web:1 spare");
+    assert_eq!(sh(worker, "shoal volume ls -qf dangling=true"), "spare");
+    assert_eq!(worker.api("POST", "/v1.41/volumes/prune", "").unwrap().status, 200);
+    sh(worker, PRUNE);
+    sh(manager, PRUNE);
+    assert_eq!(sh(worker, HOLDINGS), "rows shoal-web");
+    assert_eq!(sh(manager, HOLDINGS), "shoal-web");
+
+    manager.stop_daemon().unwrap();
+    worker.restart_daemon().unwrap();
+    let warnings = sh(worker, "shoal volume prune -af 2>&1 & shoal image prune -af 2>&1; wait");
+    assert_eq!(warnings.matches("cannot ask the leader").count(), 2, "{warnings}");
+    assert_eq!(sh(worker, HOLDINGS), "rows shoal-web");
+
+    sh(worker, "shoal volume rm rows");
+    manager.start_daemon().unwrap();
+    sh_until(manager, "shoal service scale -d db=1", "db");
+    sh_until(manager, "shoal status", "is gone from there");
+    advised(manager, "volume-unavailable", "service db").follow("shoal volume start-empty *", &[]);
+}
