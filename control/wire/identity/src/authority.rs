@@ -27,6 +27,12 @@ const ROOT_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 /// behind.
 const BACKDATE: Duration = Duration::from_secs(3600);
 
+/// A clock without a battery starts in 1970 or 2000, so a time before 2002 has not been set.
+const UNSET_BEFORE: Timestamp = Timestamp(1_009_843_200_000_000_000);
+
+/// With such a clock, the root's validity counts from 2027. Otherwise setting the clock would end it.
+const ASSUMED_TIME: Timestamp = Timestamp(1_798_761_600_000_000_000);
+
 /// Root certificate and key. The key is overwritten when dropped and not shown by `Debug`.
 #[derive(Clone)]
 pub struct RootCa {
@@ -47,7 +53,8 @@ impl RootCa {
         // certificate.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        (params.not_before, params.not_after) = validity(now, ROOT_VALIDITY)?;
+        let behind = if now < UNSET_BEFORE { ASSUMED_TIME.since(now) } else { Duration::ZERO };
+        (params.not_before, params.not_after) = validity(now, behind + ROOT_VALIDITY)?;
         let certificate = params
             .self_signed(&key)
             .map_err(IdentityError::signing("sign the root certificate"))?;
@@ -184,7 +191,8 @@ fn validity(
         .ok()
         .and_then(|lifetime| now.checked_add(lifetime))
         .ok_or_else(|| IdentityError::invalid("certificate lifetime", "it is too long"))?;
-    Ok((now - BACKDATE, end))
+    // Verifiers cannot read a date before 1970.
+    Ok(((now - BACKDATE).max(OffsetDateTime::UNIX_EPOCH), end))
 }
 
 fn moment(at: Timestamp) -> Result<OffsetDateTime, IdentityError> {

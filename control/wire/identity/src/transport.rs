@@ -44,8 +44,9 @@ const NOT_KNOWN: &str = "the manager does not accept this node's certificate, si
     `swarm leave --force` and join again";
 
 /// Explains a peer's TLS alert that this node's certificate has expired.
-const EXPIRED: &str = "this node's certificate has expired, as the node was offline for longer \
-    than it is valid; the node renews it as soon as a manager responds";
+const EXPIRED: &str = "this node's certificate has expired by the manager's clock: either \
+    the node was offline for longer than it is valid, and renews it as soon as a manager responds, \
+    or one of the two clocks is wrong";
 
 /// An error with all its causes, each once. A refused certificate is explained for the user.
 pub fn chain(error: &(dyn Error + 'static)) -> String {

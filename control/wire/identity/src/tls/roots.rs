@@ -1,6 +1,9 @@
 //! Verification of certificates with each trusted root.
 
-use crate::{Identity, IdentityError, RootCertificate, Trust};
+use crate::{
+    Identity, IdentityError, RootCertificate, Trust,
+    certificate::{parse, second, times},
+};
 use rustls::{
     CertificateError, Error, OtherError, RootCertStore,
     client::verify_server_cert_signed_by_trust_anchor,
@@ -34,6 +37,28 @@ pub(super) fn first_of<V, R>(
         }
     }
     Err(last)
+}
+
+/// Verifies a chain at `now`, or at its start if that is later.
+///
+/// A certificate that a peer presents has been signed already. A start in the future therefore only
+/// shows that this clock is behind or that the signer's was ahead, and neither may lock a node out.
+pub(super) fn from_its_start<R>(
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    now: UnixTime,
+    check: impl Fn(UnixTime) -> Result<R, Error>,
+) -> Result<R, Error> {
+    let start_of = |der: &CertificateDer<'_>| -> Result<UnixTime, Error> {
+        let parsed = parse("peer's certificate", der).map_err(|_| CertificateError::BadEncoding)?;
+        Ok(second(times(parsed.validity())[0]))
+    };
+    let time = now.max(start_of(leaf)?);
+    // The cross-signed root has its own start, which matters only if the chain needs it.
+    match (check(time), intermediates.first()) {
+        (Err(_), Some(crossed)) if start_of(crossed)? > time => check(start_of(crossed)?),
+        (checked, _) => checked,
+    }
 }
 
 /// Checks that both sides of a connection would accept a node's certificate with this root alone.
@@ -80,15 +105,13 @@ pub(super) fn store(root: &RootCertificate) -> Result<RootCertStore, IdentityErr
     Ok(roots)
 }
 
-/// Checks the root's dates, which a chain check ignores for a trust anchor.
+/// Checks the root's end, which a chain check ignores for a trust anchor.
 pub(super) fn check_root(root: &RootCertificate, now: UnixTime) -> Result<(), Error> {
-    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    let [begin, end] = root.validity().map(|t| t.0 / 1_000_000_000);
-    match now {
-        now if now < begin => Err(refused("cluster's root certificate", "it is not valid yet")),
-        now if now > end => Err(refused("cluster's root certificate", "it has expired")),
-        _ => Ok(()),
+    let [_, end] = root.validity();
+    if now > second(end) {
+        return Err(refused("cluster's root certificate", "it has expired"));
     }
+    Ok(())
 }
 
 pub(super) fn refused(what: &'static str, reason: impl ToString) -> Error {

@@ -77,6 +77,7 @@ fn both_sides_check_root_cluster_dates_and_role() {
     let elsewhere = node(&ca, Role::Manager, "d", BEGIN);
     let foreign = node(&other, Role::Manager, "c", BEGIN);
     let late = node(&ca, Role::Manager, "c", BEGIN.after(20 * YEAR));
+    let unset = UnixTime::since_unix_epoch(DAY);
     // Certificate, time, the server's verdict, the client's verdict.
     let table = [
         (&worker, after(DAY), "ok", "it is a worker's"),
@@ -85,7 +86,13 @@ fn both_sides_check_root_cluster_dates_and_role() {
         (&foreign, after(DAY), "UnknownIssuer", "no root trusted here has signed it"),
         // A server lets it in, to renew it and for nothing else.
         (&manager, after(91 * DAY), "ok", "Expired"),
-        (&late, after(DAY), "NotValidYet", "NotValidYet"),
+        // Signed by a clock that was ahead.
+        (&late, after(DAY), "ok", "ok"),
+        // A clock that is behind even the root excuses nothing else.
+        (&manager, unset, "ok", "ok"),
+        (&worker, unset, "ok", "it is a worker's"),
+        (&elsewhere, unset, "another cluster", "another cluster"),
+        (&foreign, unset, "UnknownIssuer", "no root trusted here has signed it"),
         // Valid itself, but its root has expired.
         (&late, after(20 * YEAR + DAY), "root certificate", "root certificate"),
     ];
@@ -148,4 +155,27 @@ fn an_expired_root_is_no_reason_to_refuse_what_the_other_has_signed() {
     let [of_old, of_new] = [&old, &new].map(|ca| node(ca, Role::Manager, "c", late));
     assert_eq!(peer_verdict(&both, &of_new, None, after(20 * YEAR + DAY)), "ok");
     assert_ne!(peer_verdict(&both, &of_old, None, after(20 * YEAR + DAY)), "ok");
+}
+
+#[test]
+fn a_rotation_that_began_with_a_clock_ahead_locks_no_node_out() {
+    let ahead = BEGIN.after(10 * DAY);
+    let old = RootCa::create(BEGIN).unwrap();
+    let new = RootCa::create(ahead).unwrap();
+    let leaf = node(&new, Role::Manager, "c", BEGIN);
+    let chain = leaf.pem().to_owned() + &old.cross_sign(new.certificate(), ahead).unwrap();
+    let shown = NodeCertificate::new(leaf.key().clone(), &chain, leaf.trust().clone()).unwrap();
+    for ca in [&old, &new] {
+        assert_eq!(client_verdict(ca, &shown, after(DAY)), "ok");
+        assert_eq!(server_verdict(ca, &shown, after(DAY)), "ok");
+        assert!(client_verdict(ca, &shown, after(91 * DAY)).contains("Expired"));
+    }
+}
+
+#[test]
+fn a_root_that_was_created_in_1970_works_once_the_clock_is_set() {
+    let ca = RootCa::create(Timestamp(0)).unwrap();
+    assert_eq!(client_verdict(&ca, &node(&ca, Role::Manager, "c", BEGIN), after(DAY)), "ok");
+    let first = node(&ca, Role::Worker, "c", Timestamp(0));
+    assert_eq!(server_verdict(&ca, &first, after(DAY)), "ok");
 }

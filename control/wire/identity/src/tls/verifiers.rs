@@ -1,6 +1,8 @@
 //! Certificate verifiers: for a server's clients, and for a client's servers.
 
-use super::roots::{Anchors, anchors, first_of, node_of, of_another_root, refused, store};
+use super::roots::{
+    Anchors, anchors, first_of, from_its_start, node_of, of_another_root, refused, store,
+};
 use crate::{
     IdentityError, NodeCertificate,
     certificate::{parse, second, times},
@@ -74,7 +76,9 @@ impl ClientCertVerifier for NodesOnly {
         let end = parse("client's certificate", certificate).map(|c| times(c.validity())[1]);
         let then = end.map_or(now, |end| now.min(second(end)));
         let checked = first_of(&self.inner, now, |verifier| {
-            verifier.verify_client_cert(certificate, intermediates, then)
+            from_its_start(certificate, intermediates, then, |time| {
+                verifier.verify_client_cert(certificate, intermediates, time)
+            })
         });
         let verified = match checked {
             // The client receives only a TLS alert; this one is the most specific.
@@ -132,13 +136,16 @@ impl ServerCertVerifier for ManagersOnly {
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let checked = first_of(&self.roots, now, |roots| {
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                roots,
-                intermediates,
-                now,
-                self.provider.signature_verification_algorithms.all,
-            )
+            let algorithms = self.provider.signature_verification_algorithms.all;
+            from_its_start(certificate, intermediates, now, |time| {
+                verify_server_cert_signed_by_trust_anchor(
+                    &parsed,
+                    roots,
+                    intermediates,
+                    time,
+                    algorithms,
+                )
+            })
         });
         checked.map_err(|error| {
             let roots = self.roots.iter().map(|(root, _)| root.digest().to_string());

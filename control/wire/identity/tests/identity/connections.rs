@@ -313,12 +313,13 @@ async fn refused(server: &Server, cluster: &TestCluster, client: &NodeCertificat
 }
 
 #[tokio::test]
-async fn certificates_of_another_root_or_of_the_future_are_refused() {
+async fn a_certificate_from_the_future_is_accepted_but_none_of_another_root() {
     let (cluster, other) = (TestCluster::new(), TestCluster::new());
     let server = start(&cluster.node(Role::Manager)).await;
     refused(&server, &cluster, &other.node(Role::Manager)).await;
     let future = cluster.node_at(Role::Worker, now().after(DAY));
-    refused(&server, &cluster, &future).await;
+    leave(dial(&server, &cluster, Some(&future)).await.unwrap()).await.unwrap();
+    refused(&server, &cluster, &other.node_at(Role::Worker, now().after(DAY))).await;
     // The server still works.
     let node = cluster.node(Role::Worker);
     leave(dial(&server, &cluster, Some(&node)).await.unwrap()).await.unwrap();
@@ -373,15 +374,15 @@ async fn clients_trust_only_managers_of_their_root() {
 }
 
 #[tokio::test]
-async fn an_expired_or_future_root_is_not_trusted() {
+async fn a_root_is_trusted_before_its_start_but_not_after_its_end() {
     let old = TestCluster::made_at(before(now(), 20 * 365 * DAY + DAY));
     // Its managers can still make certificates that are valid by themselves.
     let manager = old.node(Role::Manager);
     let reason = distrust(&manager, &old).await;
     assert!(reason.contains("root certificate is not valid: it has expired"), "{reason}");
     let early = TestCluster::made_at(now().after(DAY));
-    let reason = distrust(&early.node_at(Role::Manager, now()), &early).await;
-    assert!(reason.contains("root certificate is not valid: it is not valid yet"), "{reason}");
+    let server = start(&early.node_at(Role::Manager, now())).await;
+    dial(&server, &early, None).await.unwrap();
 }
 
 #[tokio::test]
