@@ -96,8 +96,8 @@ pub use rollbacks::{
 };
 pub use rotation::{
     CrossSigner, MAX_RENEWING, RENEWAL_TIMEOUT, RenewalStep, Renewals, RequiredCa, RootChange,
-    RootChangeRequest, RootPlan, RootRefusal, all_renewed, complete_rotation, plan_root,
-    renewal_at,
+    RootChangeRequest, RootPlan, RootRefusal, all_renewed, complete_rotation, is_renewal_due,
+    is_valid_at, plan_root, renewal_at, successor_lifetime,
 };
 pub use scaler::{RequestLoad, SCALE_INTERVAL, Scaler, Sight};
 pub use scheduler::{Descriptor as SpreadDescriptor, MAX_PLACED, Scheduler, schedule};

@@ -32,6 +32,9 @@ const RENEWED_UNTIL: i64 = 80;
 /// (`shoal_identity`).
 const BACKDATE: Duration = Duration::from_secs(3600);
 
+/// No certificate is used for longer, however far a wrong clock has moved its end.
+const MAX_AGE: Duration = Duration::from_secs(365 * 86_400);
+
 /// When a node renews a certificate with this begin and end. The lifetime counts from the
 /// signature. Otherwise half of the shortest one, of one hour, would already be over, and the node
 /// would renew all the time.
@@ -45,7 +48,24 @@ pub fn renewal_at(node_id: &str, [begin, end]: [Timestamp; 2]) -> Timestamp {
     let whole = end.since(begin);
     let signed = begin.after(BACKDATE.min(whole / 2));
     let left = i64::try_from(end.since(signed).as_nanos()).unwrap_or(i64::MAX);
-    Timestamp(signed.0.saturating_add(left / 100 * percent))
+    Timestamp(signed.0.saturating_add(left / 100 * percent)).min(signed.after(MAX_AGE))
+}
+
+/// Whether a certificate with this begin and end is valid by this clock.
+pub fn is_valid_at([begin, end]: [Timestamp; 2], now: Timestamp) -> bool {
+    (begin..=end).contains(&now)
+}
+
+/// Whether a node renews its certificate now. One from the future is replaced like an expired one,
+/// because nodes of version 0.5.0 and external CAs reject it.
+pub fn is_renewal_due(node_id: &str, validity: [Timestamp; 2], now: Timestamp) -> bool {
+    !is_valid_at(validity, now) || now >= renewal_at(node_id, validity)
+}
+
+/// The lifetime of the successor of a certificate that begins at `begin`. If that is in the future,
+/// the signer cannot tell whether its clock was ahead or is behind, so the successor covers both times.
+pub fn successor_lifetime(usual: Duration, begin: Timestamp, now: Timestamp) -> Duration {
+    if begin > now { usual + begin.after(BACKDATE).since(now) } else { usual }
 }
 
 /// A user's request for the root.

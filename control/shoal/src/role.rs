@@ -7,10 +7,12 @@
 //! continues from there. At a demotion, the node first gets its worker certificate, then ends the
 //! manager part and removes the store. If it has a worker certificate and still a store, the next
 //! start removes the store.
+mod renewal;
+
 use crate::membership::{Host, Member};
 use anyhow::{Context, Result, bail};
+use renewal::{Renewal, is_valid};
 use shoal_agent::{DesiredTls, renew};
-use shoal_decisions::renewal_at;
 use shoal_identity::{
     CertificateDir, Dialer, KeyLock, NodeCertificate, RelayHandler, Trust, chain,
 };
@@ -23,7 +25,7 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 use tokio::time::sleep;
 
@@ -36,7 +38,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A failed manager part is restarted after growing delays of up to so many times [`RETRY_DELAY`].
 const MAX_RETRY_FACTOR: u32 = 10;
 
-/// Longest sleep, in case the clock is changed.
+/// Longest time between two checks of all requirements.
 const MAX_SLEEP: Duration = Duration::from_secs(600);
 
 /// Directories and services that a member needs for both roles.
@@ -80,7 +82,7 @@ impl RoleContext {
 /// Runs until it is aborted.
 pub(crate) async fn run(member: Arc<Member>, context: RoleContext) {
     let (mut roles, mut tls_updates) = (member.agent.role(), member.agent.tls());
-    let mut renew_at = renewal_time(&member.certificate.borrow());
+    let mut renewal = Renewal::new();
     // Versions of the last renewal request and of the last roots that were handled.
     let (mut handled_renewals, mut handled_roots) = (0, 0);
     let mut failures: u32 = 0;
@@ -90,20 +92,15 @@ pub(crate) async fn run(member: Arc<Member>, context: RoleContext) {
         if tls.renewals != handled_renewals {
             let digest = tls.signing_root.as_deref().unwrap_or_default();
             if !member.certificate.borrow().is_signed_by(digest) {
-                renew_at = Duration::ZERO;
+                renewal.is_requested = true;
             }
             handled_renewals = tls.renewals;
         }
-        let applied = apply_requirements(
-            &member,
-            &context,
-            wanted,
-            &tls,
-            (&mut renew_at, &mut handled_roots),
-        )
-        .await;
+        let applied =
+            apply_requirements(&member, &context, wanted, &tls, &mut renewal, &mut handled_roots)
+                .await;
         let pause = match &applied {
-            Ok(()) => renew_at.saturating_sub(now()).min(MAX_SLEEP),
+            Ok(()) => MAX_SLEEP,
             Err(error) => {
                 tracing::warn!(
                     "cannot apply the role or certificate that the swarm requires of this node; \
@@ -120,12 +117,14 @@ pub(crate) async fn run(member: Arc<Member>, context: RoleContext) {
         if applied.is_ok() {
             failures = 0;
         }
+        let certificate = member.certificate.borrow().clone();
         tokio::select! {
             () = sleep(pause) => {}
             changed = roles.changed() => if changed.is_err() { return },
             changed = tls_updates.changed() => if changed.is_err() { return },
             // After an error only the delay or a new requirement triggers the next attempt.
             () = unlock_key_changed(&member), if applied.is_ok() => {}
+            () = renewal.until_due(&certificate), if applied.is_ok() => {}
             () = manager_fails(&member), if applied.is_ok() => {}
         }
     }
@@ -191,46 +190,53 @@ async fn apply_requirements(
     context: &RoleContext,
     wanted: Option<Role>,
     tls: &DesiredTls,
-    (renew_at, handled_roots): (&mut Duration, &mut u64),
+    renewal: &mut Renewal,
+    handled_roots: &mut u64,
 ) -> Result<()> {
     // Its error is returned below: the node may be demoted although its manager part cannot start.
     let started = restart_failed_manager(member, context).await;
     let present = member.certificate.borrow().clone();
-    // A due renewal brings the roots as well, and the new roots may require the next certificate.
-    if let Some(roots) = tls
-        .trusted_roots
-        .as_deref()
-        .filter(|_| now() < *renew_at && *handled_roots != tls.roots_version)
-        && roots != present.trust().pem()
-    {
-        trust_roots(member, context, &present, roots)?;
-    }
-    // The roots are used only once: those that were sent before a renewal are older than those that
-    // came with it.
-    *handled_roots = tls.roots_version;
-    let present = member.certificate.borrow().clone();
     let other_role = wanted.is_some_and(|role| role != present.identity().role);
     // A manager that could not be started yet may be the only one that can renew the certificate.
-    let due = now() >= *renew_at && member.start_error().is_none();
+    let due = renewal.is_due(&present) && member.start_error().is_none();
     if other_role || due {
-        let manager = member.manager().filter(|_| has_expired(&present));
+        let manager = member.manager().filter(|_| !is_valid(&present));
         let renewed = match manager {
             // If all managers were off, no other one can renew it. A demoted manager has to ask
             // another one.
             Some(manager) => match manager.renew_expired_certificate().await {
                 Ok(renewed) => renewed,
-                Err(error) => renew(&manager_addresses(member), &present)
-                    .await
-                    .with_context(|| format!("replace the expired certificate ({error})"))?,
+                Err(error) => {
+                    renew(&manager_addresses(member), &present).await.with_context(|| {
+                        format!(
+                            "replace the certificate, which is not valid by this clock ({error})"
+                        )
+                    })?
+                }
             },
             None => renew(&manager_addresses(member), &present)
                 .await
                 .context("renew the certificate")?,
         };
-        tracing::info!(role = ?renewed.identity().role, "the certificate was renewed");
-        *renew_at = renewal_time(&renewed);
-        install_certificate(member, context, renewed)?;
+        let is_wanted = other_role || renewal.is_requested || !is_valid(&present);
+        renewal.handle_signed(&renewed);
+        if is_wanted || is_valid(&renewed) {
+            tracing::info!(role = ?renewed.identity().role, "the certificate was renewed");
+            install_certificate(member, context, renewed)?;
+            // Roots that were sent before a renewal are older than those that came with it.
+            *handled_roots = tls.roots_version;
+        }
     }
+    // This comes second, because the new roots may require the next certificate.
+    let present = member.certificate.borrow().clone();
+    if let Some(roots) = tls.trusted_roots.as_deref()
+        && *handled_roots != tls.roots_version
+        && !renewal.is_due(&present)
+        && roots != present.trust().pem()
+    {
+        trust_roots(member, context, &present, roots)?;
+    }
+    *handled_roots = tls.roots_version;
     let certificate = NodeCertificate::clone(&member.certificate.borrow());
     match (certificate.identity().role, member.manager()) {
         (Role::Manager, None) => {
@@ -371,19 +377,4 @@ pub(crate) fn remove_store(state_dir: &Path) -> Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-/// When to renew a certificate, since the epoch.
-fn renewal_time(certificate: &NodeCertificate) -> Duration {
-    let at = renewal_at(&certificate.identity().node_id, certificate.validity());
-    Duration::from_nanos(u64::try_from(at.0).unwrap_or(0))
-}
-
-fn has_expired(certificate: &NodeCertificate) -> bool {
-    let [_, end] = certificate.validity();
-    now().as_nanos() > u128::try_from(end.0).unwrap_or(0)
-}
-
-fn now() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

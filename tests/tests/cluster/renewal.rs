@@ -2,7 +2,7 @@
 //! clocks cannot be set back later.
 
 use anyhow::ensure;
-use shoal_tests::{Clock, Cluster, patiently, wait_for};
+use shoal_tests::{Clock, Cluster, Node, WEB_IMAGE, patiently, wait_for, web_image};
 use std::fs;
 
 const DAY: i64 = 24 * 3_600;
@@ -61,4 +61,26 @@ fn nodes_that_were_off_for_longer_than_their_certificates_last_come_back_by_them
     let cluster = Cluster::builder().nodes(2).swarm().start().unwrap();
     start_at(&cluster, &clocks(&cluster), LATER);
     ready(&cluster);
+}
+
+#[test]
+fn tasks_start_after_clocks_were_years_ahead_and_while_they_are_years_behind() {
+    let cluster = Cluster::builder().nodes(2).swarm().start().unwrap();
+    let clocks = clocks(&cluster);
+    cluster.load_image(&web_image().unwrap()).unwrap();
+    let certificate = |node: &Node| {
+        fs::read_to_string(node.data_root().join("swarm/certificates/swarm-node.crt")).unwrap()
+    };
+    for offset in [800 * DAY, -800 * DAY] {
+        let before = Vec::from_iter(cluster.nodes().iter().map(certificate));
+        start_at(&cluster, &clocks, offset);
+        wait_for("certificates that fit the clocks", patiently(), || {
+            ensure!(cluster.nodes().iter().all(|node| !before.contains(&certificate(node))));
+            Ok(())
+        })
+        .unwrap();
+    }
+    let create = ["service", "create", "-d", "--name", "web", "--mode", "global", WEB_IMAGE];
+    cluster.node(0).docker(&create).unwrap().ok().unwrap();
+    cluster.wait_for_tasks("web", 2, patiently()).unwrap();
 }

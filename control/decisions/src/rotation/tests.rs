@@ -200,3 +200,19 @@ fn a_certificate_is_renewed_between_half_and_four_fifths_of_what_was_left_when_i
     let at = renewal_at("\u{1e}", [signed, signed.after(60 * minute)]).since(signed);
     assert_eq!(at, 54 * minute);
 }
+
+#[test]
+fn a_certificate_from_the_future_gets_a_successor_that_is_valid_by_both_clocks() {
+    let day = Duration::from_secs(86_400);
+    let begin = Timestamp(0);
+    let now = begin.after(BACKDATE);
+    assert_eq!(successor_lifetime(90 * day, begin, now.after(day)), 90 * day);
+    for error in [day / 8, 400 * day, 3_650 * day] {
+        let future = [begin.after(error), now.after(error + 90 * day)];
+        assert!(is_renewal_due("node", future, now));
+        let successor = [begin, now.after(successor_lifetime(90 * day, future[0], now))];
+        assert_eq!(successor[1], future[1]);
+        assert!(!is_renewal_due("node", successor, now));
+        assert!(is_renewal_due("node", successor, now.after(366 * day)));
+    }
+}

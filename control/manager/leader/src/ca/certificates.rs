@@ -11,6 +11,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use shoal_common::boxed;
+use shoal_decisions::successor_lifetime;
 use shoal_identity::{Identity, JoinToken, NodeCertificate, Peer, id, unknown_node};
 use shoal_model::{
     Availability, Change, ControlError, JoinTokens, Meta, Node, NodeOverlay, NodeState, NodeStatus,
@@ -241,12 +242,18 @@ impl CertificateIssuer {
             (validity, cluster.map_or(0, |c| c.data_path_port))
         });
         let validity = validity.unwrap_or(shoal_identity::NODE_VALIDITY);
+        let begin = self.store.read(|state| {
+            // A node could report any start in a certificate that it has signed itself.
+            let reported = state.nodes.get(node_id)?.tls.as_ref();
+            reported.filter(|tls| tls.root.is_some())?.since
+        });
         let cluster_id = self.cluster_id.clone();
         let identity = Identity { node_id: node_id.to_owned(), role, cluster_id };
         let own = self.certificate.borrow().clone();
         for _ in 0..MAX_ATTEMPTS {
             let authority = self.authorities.present().map_err(|e| status_of(&e))?;
             let now = clock::now();
+            let validity = begin.map_or(validity, |begin| successor_lifetime(validity, begin, now));
             let signed = authority.sign(&request.csr, &identity, Some(&*own), now, validity).await;
             let certificate = signed.map_err(|e| status_of(&e))?;
             let root = authority.trust.pem();

@@ -10,11 +10,12 @@ use crate::{
     Manager, ManagerError, ca::authority::Authority, clock, cluster::node_validity, error::invalid,
 };
 use shoal_common::boxed;
+use shoal_decisions::successor_lifetime;
 use shoal_identity::{Identity, NodeCertificate, NodeKey};
 use shoal_model::{Cluster, Role, State};
 
 impl Manager {
-    /// Signs a new certificate for this node, in place of an expired one. Install it with
+    /// Signs a new certificate for this node, in place of an expired or future one. Install it with
     /// [`Manager::set_certificate`].
     ///
     /// # Errors
@@ -28,9 +29,11 @@ impl Manager {
         let state = self.store().state_with_uncommitted().await?;
         let cluster = own_cluster(&state, identity)?;
         let authority = Authority::of(cluster)?;
-        let (key, lifetime) = (NodeKey::create()?, node_validity(&cluster.spec));
+        let key = NodeKey::create()?;
+        let now = clock::now();
+        let lifetime = successor_lifetime(node_validity(&cluster.spec), present.validity()[0], now);
         let csr = key.csr_pem()?;
-        let signed = authority.sign(&csr, identity, Some(&present), clock::now(), lifetime).await?;
+        let signed = authority.sign(&csr, identity, Some(&present), now, lifetime).await?;
         Ok(NodeCertificate::new(key, &signed, authority.trust)?)
     }
 }
