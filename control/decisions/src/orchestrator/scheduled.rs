@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 /// How often it is checked whether swarm-cronjob has come or gone.
 const CRONJOB_CHECK: Duration = Duration::from_secs(5);
 /// A run that lies this far ahead was begun by a wrong clock, whose next time must not be waited for.
-const WRONG_CLOCK: Duration = Duration::from_secs(3 * 3_600);
+const WRONG_CLOCK: Duration = Duration::from_secs(300);
 /// Most runs at a time, where they may overlap. Further ones are left out.
 const MAX_OVERLAPPING: usize = 10;
 
@@ -29,6 +29,12 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
             (schedule.digest, schedule.replicas, next());
     } else if job.last_execution > now.after(WRONG_CLOCK) {
         (job.last_execution, status.next) = (now, next());
+    } else if schedule.after(now.after(WRONG_CLOCK)).is_some_and(|latest| status.next > latest) {
+        tracing::debug!(
+            service = service.name(),
+            "a clock that was ahead has planned the next run"
+        );
+        status.next = next();
     } else {
         let earlier = earlier_runs(plan, service, schedule.overlap);
         if status.is_running && (earlier == 0 || schedule.overlap == Overlap::Allow) {

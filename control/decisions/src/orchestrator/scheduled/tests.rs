@@ -110,3 +110,24 @@ fn a_schedule_follows_the_time_of_day_while_the_states_time_is_ahead() {
         assert_eq!(!changes.is_empty(), runs);
     }
 }
+
+#[test]
+fn a_schedule_goes_on_after_the_clock_was_ahead_whether_or_not_a_run_began_then() {
+    for minutes in [60, 400 * 24 * 60] {
+        for is_skipped in [false, true] {
+            let mut world = scheduled("ReplicatedJob", &[MINUTELY]);
+            after(&mut world, i64::from(is_skipped));
+            let wall = world.now;
+            after(&mut world, minutes);
+            let mut orchestrator = crate::Orchestrator::default();
+            world.apply(orchestrator.orchestrate_at(
+                &world.state,
+                world.now,
+                wall,
+                &mut String::new,
+            ));
+            let wait = world.of("job").schedule().unwrap().next.since(wall);
+            assert!((1..=60).contains(&wait.as_secs()), "{minutes} {is_skipped}: {wait:?}");
+        }
+    }
+}

@@ -59,7 +59,8 @@ impl Manager {
             // The store checks this again. But an update that comes in between would make a
             // reference one of the previous specification, which the store does not know.
             state.check_unused(kind, id).map_err(invalid)?;
-            check_dependency_unneeded(state, kind, id, clock::now()).map_err(invalid)
+            check_dependency_unneeded(state, kind, id, self.store().time(state, clock::now()))
+                .map_err(invalid)
         })?;
         let change = Change::Delete(kind_of, id.to_owned());
         self.store().propose(vec![change]).await.map_err(from_store).map(drop)

@@ -46,7 +46,9 @@ impl Manager {
     /// ingress network, nodes keep their addresses until another one is created.
     #[boxed]
     pub async fn remove_network(&self, id: &str) -> Result<(), ControlError> {
-        let changes = self.store().read(|state| calls::remove_network(state, id, clock::now()))?;
+        let changes = self.store().read(|state| {
+            calls::remove_network(state, id, self.store().time(state, clock::now()))
+        })?;
         self.store().propose(changes).await.map_err(from_store).map(drop)
     }
 }

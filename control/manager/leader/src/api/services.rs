@@ -216,7 +216,7 @@ fn check_against_others(
 ) -> Result<(), ControlError> {
     check_ingress(state, spec)?;
     check_ports(state, id, spec).map_err(invalid)?;
-    check_ports_unneeded(state, id, spec, clock::now()).map_err(invalid)?;
+    check_ports_unneeded(state, id, spec, clock::now().max(state.latest())).map_err(invalid)?;
     crate::http::check_service(state, id, spec)?;
     validate::policy_for_managers(state, id, spec)?;
     validate::balancing(state, id, spec)?;
