@@ -1,6 +1,9 @@
 //! When a job runs, by its labels: Shoal's own, or those of swarm-cronjob.
 use croner::{Cron, parser::CronParser};
-use jiff::{SignedDuration, tz::TimeZone};
+use jiff::{
+    SignedDuration,
+    tz::{self, TimeZone, TimeZoneDatabase},
+};
 use shoal_labels::{
     CRONJOB_ENABLE as CRONJOB, CRONJOB_REPLICAS, CRONJOB_SCHEDULE, CRONJOB_SKIP_RUNNING, SCHEDULE,
     SCHEDULE_OVERLAP as OVERLAP, SCHEDULE_TIME_ZONE as TIME_ZONE,
@@ -108,7 +111,7 @@ impl Times {
     pub(crate) fn parse(text: &str, zone: &str) -> Result<Times, String> {
         let with_zone = text.strip_prefix("CRON_TZ=").or(text.strip_prefix("TZ="));
         let (zone, text) = with_zone.and_then(|rest| rest.split_once(' ')).unwrap_or((zone, text));
-        let zone = TimeZone::get(zone).map_err(|_| {
+        let zone = time_zone(tz::db(), zone).map_err(|_| {
             format!("no time zone is named {zone:?}: expected one such as Europe/Berlin")
         })?;
         if let Some(interval) = text.strip_prefix("@every") {
@@ -143,6 +146,15 @@ impl Times {
         next.as_nanosecond().try_into().ok().map(Timestamp)
     }
 }
+
+/// The host's rules follow changes of the law, but some distributions leave out older names. jiff
+/// reads and caches them, which is the only file access below this crate.
+fn time_zone(host: &TimeZoneDatabase, name: &str) -> Result<TimeZone, jiff::Error> {
+    host.get(name).or_else(|_| TimeZoneDatabase::bundled().get(name))
+}
+
+#[cfg(test)]
+mod zone_tests;
 
 /// Checks the schedule of a service, if it has one.
 ///
