@@ -6,6 +6,7 @@ mod contents;
 mod data;
 mod findings;
 mod gaps;
+mod order;
 mod plan;
 mod restores;
 mod retention;
@@ -20,6 +21,7 @@ pub use contents::{
 };
 pub use data::knows_sets;
 pub use findings::{findings, overview};
+pub use order::{future_warning, next_sequence, order_unnumbered};
 pub use plan::{Plan, Step, keep_anonymous_volumes, plan};
 pub use restores::{Target, choose_snapshot, target, trial_nodes};
 pub use retention::{Rule, expired};

@@ -78,6 +78,9 @@ pub struct History {
     /// Set while the backups are suspiciously small: the size before that, or 0 if they have always
     /// been empty.
     pub shrunk_from: Option<u64>,
+    /// The latest date of a snapshot that was in the future when a later backup began.
+    #[serde(rename = "MisdatedNano", skip_serializing_if = "Option::is_none")]
+    pub misdated: Option<Timestamp>,
 }
 
 /// What a backup holds.
@@ -243,6 +246,17 @@ pub struct Snapshot {
     pub time: Timestamp,
     /// Bytes of its archive.
     pub size: u64,
+    /// Its place among its cluster's snapshots: its time, or just after its predecessor's place if the
+    /// clock has gone back. Versions up to 0.5.0 wrote none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<i64>,
+}
+
+impl Snapshot {
+    /// Greater for a snapshot that was made later.
+    pub fn order(&self) -> i64 {
+        self.sequence.unwrap_or(self.time.0)
+    }
 }
 
 /// A snapshot with its tags.

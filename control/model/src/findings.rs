@@ -136,6 +136,8 @@ pub enum Fault {
     BackupIncomplete,
     /// The last backup is empty, or far smaller than the one before.
     BackupShrunk,
+    /// A snapshot is dated in the future.
+    BackupMisdated,
     /// A service writes data that its standby does not copy.
     StandbyIncomplete,
     /// Scheduled backups are not made.

@@ -9,7 +9,15 @@ use std::time::{Duration, SystemTime};
 #[serde(transparent)]
 pub struct Timestamp(pub i64);
 
+/// Clocks that differ by less still give a usable order.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(300);
+
 impl Timestamp {
+    /// Whether this is so far after `other` that, if it happened first, one of the clocks was wrong.
+    pub fn is_far_after(self, other: Timestamp) -> bool {
+        self.since(other) > CLOCK_TOLERANCE
+    }
+
     /// The time `d` later; saturates.
     pub fn after(self, d: Duration) -> Timestamp {
         Timestamp(self.0.saturating_add(i64::try_from(d.as_nanos()).unwrap_or(i64::MAX)))

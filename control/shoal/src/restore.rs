@@ -14,7 +14,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use shoal_cli::SwarmRestore;
 use shoal_common::unless_missing;
 use shoal_decisions::{
-    backups::{choose_snapshot, restorable},
+    backups::{choose_snapshot, future_warning, restorable},
     utc,
 };
 use shoal_identity::{CertificateDir, Identity, KeyLock};
@@ -128,9 +128,12 @@ async fn fetch(
     };
     let explained = |error: ResticError| anyhow!("{error}; {}", error.remedy());
     restic.reach(false).await.map_err(explained)?;
-    let all = restic.snapshots().await.map_err(explained)?;
-    let snapshot = choose_snapshot(restorable(&all), STATE, arguments.snapshot.as_deref(), "")
+    let all = restorable(&restic.snapshots().await.map_err(explained)?);
+    let snapshot = choose_snapshot(all.clone(), STATE, arguments.snapshot.as_deref(), "")
         .map_err(|why| anyhow!(why))?;
+    if let Some(warning) = future_warning(&all, &snapshot, SystemTime::now().into()) {
+        eprintln!("WARNING: {warning}.");
+    }
     let name = format!("snapshot {:.8} of {}", snapshot.id, utc(snapshot.time));
     Ok((name, restic.read(&snapshot).await.map_err(explained)?))
 }

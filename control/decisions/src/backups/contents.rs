@@ -26,16 +26,19 @@ pub fn record_saved(
     let may_be_empty = history.saved.is_empty && history.shrunk_from.is_none();
     let is_suspect = saved.is_empty && !may_be_empty || is_far_smaller(saved.size, normal);
     history.shrunk_from = (is_suspect && series != STATE).then_some(normal);
+    let latest = history.misdated.max(history.backup.succeeded);
+    history.misdated = latest.filter(|time| time.is_far_after(moment));
     history.backup = Attempts { succeeded: Some(moment), ..Attempts::default() };
     history.held = false;
     history.saved = saved.clone();
     HISTORIES.put(state, series, &history).unwrap_or_default()
 }
 
-/// Accepts the size of the series' last backup as normal.
+/// Accepts the size of the series' last backup as normal, and its snapshots from the future.
 pub fn accept(state: &State, series: &str) -> Vec<Change> {
     let mut history = history(state, series);
     history.shrunk_from = None;
+    history.misdated = None;
     HISTORIES.put(state, series, &history).unwrap_or_default()
 }
 

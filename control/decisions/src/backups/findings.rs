@@ -73,6 +73,7 @@ pub fn findings(state: &State, now: Timestamp) -> Vec<Finding> {
         Some(settings) => {
             let all = series(state, &settings);
             found.extend(all.iter().filter_map(|one| of_series(one, now)));
+            found.extend(all.iter().filter_map(|series| misdated(series, now)));
             found.extend(lacks(state, &all));
         }
     }
@@ -126,6 +127,18 @@ fn shrunk(series: &Series) -> Option<Finding> {
          run {name}`; or, if this size is expected: `shoal backup accept {name}`"
     );
     Some(finding(Severity::Warning, Fault::BackupShrunk, &object(&series.name), what, remedy))
+}
+
+fn misdated(series: &Series, now: Timestamp) -> Option<Finding> {
+    let latest = series.history.misdated.max(series.history.backup.succeeded);
+    let time = latest.filter(|time| time.is_far_after(now))?;
+    let what = format!("a snapshot is dated in the future ({}), and is kept until then", utc(time));
+    let remedy = format!(
+        "check the leader's clock; later backups count as newer anyway, so if it is right, hide \
+         this notice: `shoal backup accept {}`",
+        argument(&series.name)
+    );
+    Some(finding(Severity::Notice, Fault::BackupMisdated, &object(&series.name), what, remedy))
 }
 
 fn of_series(series: &Series, now: Timestamp) -> Option<Finding> {

@@ -45,7 +45,7 @@ pub fn choose_snapshot(
     if all.iter().any(|one| one.cluster == cluster) {
         all.retain(|one| one.cluster == cluster);
     }
-    all.sort_by_key(|one| std::cmp::Reverse(one.time));
+    all.sort_by_key(|one| std::cmp::Reverse(one.order()));
     let mut seen = BTreeSet::new();
     all.retain(|one| id.is_some() || seen.insert((one.series.clone(), one.cluster.clone())));
     if all.len() > 1 {

@@ -50,11 +50,13 @@ impl Rule {
         (count > 0).then_some(Rule { format, count })
     }
 
-    fn kept(self, times: &BTreeSet<Timestamp>) -> Vec<Timestamp> {
+    /// `times` are in the order in which the snapshots were made.
+    fn kept(self, times: &[Timestamp]) -> Vec<Timestamp> {
+        let mut periods = BTreeSet::new();
         let mut kept = Vec::from_iter(times.iter().rev().copied());
-        kept.dedup_by_key(|time| {
+        kept.retain(|time| {
             let time = jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default();
-            TimeZone::UTC.to_datetime(time).strftime(self.format).to_string()
+            periods.insert(TimeZone::UTC.to_datetime(time).strftime(self.format).to_string())
         });
         // As in restic, the oldest one stays while the count is not used up.
         kept.extend(times.first());
@@ -83,10 +85,13 @@ pub fn expired(
     let own = || ours().filter(|one| owner(&one.snapshot.series) == owner(&series.name));
     let sets = Sets::of(all);
     // Sets that broke off are counted separately, so that they displace no complete one.
-    let mut groups: BTreeMap<_, BTreeSet<Timestamp>> = BTreeMap::new();
-    for one in own() {
+    let mut groups: BTreeMap<_, Vec<Timestamp>> = BTreeMap::new();
+    // Snapshots from the future stay, but must not use up a count.
+    let mut dated = Vec::from_iter(own().filter(|stored| !stored.snapshot.time.is_far_after(now)));
+    dated.sort_by_key(|stored| stored.snapshot.order());
+    for one in dated {
         let key = (one.snapshot.series.as_str(), sets.is_complete(one));
-        groups.entry(key).or_default().insert(one.snapshot.time);
+        groups.entry(key).or_default().push(one.snapshot.time);
     }
     let mut kept = BTreeSet::new();
     for ((name, _), times) in groups {
@@ -95,6 +100,8 @@ pub fn expired(
             kept.extend(times);
         } else {
             kept.extend(series.keep.iter().flat_map(|rule| rule.kept(&times)));
+            // What follows a recent snapshot is recent too, whatever its date.
+            kept.extend(times.iter().skip_while(|time| time.after(RECENT) < now));
         }
     }
     let is_old = |one: &Stored| one.snapshot.time.after(RECENT) < now;

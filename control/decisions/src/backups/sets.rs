@@ -51,13 +51,15 @@ pub fn restorable(all: &[Stored]) -> Vec<Snapshot> {
     let sets = Sets::of(all);
     let mut newest = BTreeMap::new();
     for Stored { snapshot, .. } in all.iter().filter(|one| sets.is_complete(one)) {
-        let time = newest.entry([&snapshot.cluster, &snapshot.series]).or_insert(snapshot.time);
-        *time = snapshot.time.max(*time);
+        let order = newest.entry([&snapshot.cluster, &snapshot.series]).or_insert(i64::MIN);
+        *order = snapshot.order().max(*order);
     }
     let is_shown = |one: &&Snapshot| {
-        newest.get(&[&one.cluster, &one.series]).is_none_or(|time| one.time <= *time)
+        newest.get(&[&one.cluster, &one.series]).is_none_or(|order| one.order() <= *order)
     };
-    all.iter().map(|one| &one.snapshot).filter(is_shown).cloned().collect()
+    let mut shown = Vec::from_iter(all.iter().map(|one| &one.snapshot).filter(is_shown).cloned());
+    shown.sort_by_key(Snapshot::order);
+    shown
 }
 
 /// The snapshot, and then the others of its set.

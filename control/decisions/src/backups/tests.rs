@@ -1,3 +1,4 @@
+mod clocks;
 mod whole;
 
 use super::*;
@@ -121,7 +122,7 @@ fn the_newest_snapshot_of_this_cluster_is_chosen_and_a_doubt_is_the_operators() 
                 series: "rows@db".to_owned(),
                 cluster: cluster.to_owned(),
                 time: Timestamp(time),
-                size: 0,
+                ..Snapshot::default()
             }
         });
     let chosen =

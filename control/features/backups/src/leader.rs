@@ -51,6 +51,8 @@ struct Backups {
     /// Cancelled when the repository changes, so that no result counts for another one.
     present: Mutex<CancellationToken>,
     jobs: Mutex<VecDeque<Shown>>,
+    /// The cluster's highest sequence number in the repository, once this leader has read it.
+    sequence: Mutex<Option<i64>>,
 }
 
 #[boxed]
@@ -148,6 +150,7 @@ impl Backups {
 
     async fn begin_anew(&self, manager: &Manager) -> Result<(), ControlError> {
         std::mem::take(&mut *self.present.lock()).cancel();
+        *self.sequence.lock() = None;
         let all = |state: &State| {
             let histories = HISTORIES.all(state);
             let removed = histories.iter().flat_map(|it| HISTORIES.remove(state, it.0));

@@ -6,6 +6,7 @@ use shoal_model::{
 };
 
 const SET_TAG: &str = "set-of=";
+const SEQUENCE_TAG: &str = "sequence=";
 const IMAGE_TAG: &str = "image=";
 /// restic would read a slash as a directory.
 const ESCAPES: [(&str, &str); 2] = [("%", "%25"), ("/", "%2F")];
@@ -29,6 +30,7 @@ pub(crate) fn flags(new: &Stored) -> Vec<String> {
     if new.set_size > 1 {
         flags.push(format!("--tag={SET_TAG}{}", new.set_size));
     }
+    flags.extend(new.snapshot.sequence.map(|number| format!("--tag={SEQUENCE_TAG}{number}")));
     flags.extend(new.images.iter().map(|id| format!("--tag={IMAGE_TAG}{id}")));
     flags
 }
@@ -45,6 +47,7 @@ pub(crate) fn parse(one: &Value) -> Option<Stored> {
         cluster: one["hostname"].as_str()?.to_owned(),
         time: Timestamp(time.as_nanosecond().try_into().ok()?),
         size: one["summary"]["total_bytes_processed"].as_u64().unwrap_or(0),
+        sequence: tagged(SEQUENCE_TAG).find_map(|number| number.parse().ok()),
     };
     Some(Stored {
         snapshot,

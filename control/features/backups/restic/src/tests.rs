@@ -75,11 +75,12 @@ fn a_series_is_read_back_from_its_file_and_a_volume_keeps_its_plain_name() {
     for series in ["rows@db", "@state", "/srv/50%2F a@b.c@db", "db.1:/var/db@db"] {
         let listed = serde_json::json!({
             "id": "a", "hostname": "ours", "time": "2026-12-31T23:00:00.5+01:00",
-            "paths": [file(series)], "tags": ["shoal"],
+            "paths": [file(series)], "tags": ["shoal", "sequence=7"],
         });
         let stored = names::parse(&listed).unwrap();
         assert_eq!(stored.snapshot.series, series);
         assert_eq!(stored.set_size, 1);
+        assert!(names::flags(&stored).contains(&"--tag=sequence=7".to_owned()));
         assert!(names::flags(&stored).contains(&"--time=2026-12-31 22:00:00.5".to_owned()));
     }
 }

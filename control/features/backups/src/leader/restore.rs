@@ -25,6 +25,7 @@ impl Runner {
         let all = self.snapshots().await?;
         let id = request.snapshot.as_deref();
         let chosen = choose_snapshot(all.clone(), &request.name, id, self.cluster())?;
+        let misdated = backups::future_warning(&all, &chosen, clock::now());
         let mut set = match request.rename {
             Some(_) => vec![chosen],
             None => backups::with_siblings(&all, &chosen),
@@ -45,7 +46,13 @@ impl Runner {
             lines.extend(self.make_current(&plan, step, &there).await?);
         }
         let shrunk = set.iter().filter_map(|snapshot| shrunk(&all, snapshot));
-        lines.extend(plan.warnings.into_iter().chain(shrunk).map(|it| format!("WARNING: {it}.")));
+        lines.extend(
+            plan.warnings
+                .into_iter()
+                .chain(shrunk)
+                .chain(misdated)
+                .map(|it| format!("WARNING: {it}.")),
+        );
         Ok(lines.join("\n"))
     }
 
@@ -173,10 +180,11 @@ fn restored(plan: &Plan, step: &Step) -> String {
 
 /// The newest snapshot may have been made after the accident.
 fn shrunk(all: &[Snapshot], snapshot: &Snapshot) -> Option<String> {
-    let Snapshot { series, cluster, time, size, .. } = snapshot;
+    let Snapshot { series, cluster, size, .. } = snapshot;
     let own = all.iter().filter(|one| one.series == *series && one.cluster == *cluster);
-    let larger = own.filter(|one| one.time < *time && backups::is_far_smaller(*size, one.size));
-    let last = larger.max_by_key(|one| one.time)?;
+    let larger = own
+        .filter(|one| one.order() < snapshot.order() && backups::is_far_smaller(*size, one.size));
+    let last = larger.max_by_key(|one| one.order())?;
     Some(format!(
         "this snapshot of {} is less than half the size of snapshot {:.8} from {}",
         Part::of(series),

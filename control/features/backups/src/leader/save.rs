@@ -5,10 +5,10 @@ use super::{
 };
 use shoal_decisions::backups::{self, Series, Work, choose_snapshot};
 use shoal_labels::BACKUP_EXCLUDE;
-use shoal_manager::{clock, edit};
+use shoal_manager::edit;
 use shoal_model::{
     Node,
-    backups::{Captured, Gap, Part, Saved, Snapshot, Stored},
+    backups::{Captured, Gap, Part, Saved, Snapshot},
 };
 use shoal_restic::Access;
 
@@ -84,12 +84,12 @@ impl Runner {
             }
             return Ok(outcomes);
         }
-        let moment = clock::now();
+        let mut new = self.new_snapshot(&asked.name).await?;
         let places = Vec::from_iter(set.iter().filter_map(|series| series.place.clone()));
         let mut copies = NodeSet::new(self, &node.id);
         let reports = copies.open(&places).await;
         let reports = reports.map_err(|why| format!("cannot back up volume {names}: {why}"))?;
-        let set_size = reports.iter().filter(|report| report.error.is_none()).count();
+        new.set_size = reports.iter().filter(|report| report.error.is_none()).count();
         for (index, (series, report)) in set.iter().zip(reports).enumerate() {
             let Captured { error, is_empty, outside } = report;
             if let Some(why) = error {
@@ -102,7 +102,7 @@ impl Runner {
                 }));
                 continue;
             }
-            let new = Stored { set_size, ..self.new_snapshot(&series.name, moment) };
+            new.snapshot.series.clone_from(&series.name);
             let snapshot = self.write(&new, &copies.archive("get", index)?).await?;
             let gaps = outside.iter().map(|path| Gap {
                 what: format!("{path}, which a symbolic link leads to"),
@@ -117,7 +117,7 @@ impl Runner {
     async fn save_alone(&self, series: &Series, node: &Node) -> Outcome {
         let volume = Part::of(&series.name).to_string();
         let source = self.own_command(&["volume", "backup", "--node", &node.id, "--", &volume])?;
-        let snapshot = self.write(&self.new_snapshot(&series.name, clock::now()), &source).await?;
+        let snapshot = self.write(&self.new_snapshot(&series.name).await?, &source).await?;
         let gap = Gap {
             what: format!(
                 "any other data of its task at that moment, because {} has an earlier version",

@@ -5,7 +5,7 @@ use super::{
 };
 use shoal_common::{chain, spawn_blocking};
 use shoal_decisions::backups::{self, choose_snapshot};
-use shoal_manager::{Restore, clock, edit, feature::image_name};
+use shoal_manager::{Restore, edit, feature::image_name};
 use shoal_model::{
     Service, State,
     backups::{Gap, HISTORIES, IMAGE_PREFIX, IMAGES, Images, STATE, Saved, Snapshot, Stored},
@@ -49,7 +49,7 @@ impl Runner {
         gaps.truncate(MAX_GAPS);
         edit::records(store, |state| IMAGES.put(state, "", &saved_images)).await?;
         let images = saved_images.into_keys().collect();
-        let new = Stored { images, ..self.new_snapshot(STATE, clock::now()) };
+        let new = Stored { images, ..self.new_snapshot(STATE).await? };
         // The state is read at some time between these two looks at it.
         let mut stopped = BTreeSet::from_iter(store.read(backups::stopped_services));
         let snapshot = self.write(&new, &self.own_command(&["swarm", "backup", "-"])?).await?;
@@ -109,7 +109,7 @@ impl Runner {
         let own = self.manager.node_id().to_owned();
         let mut nodes = self.manager.holders_of(id);
         nodes.retain(|node| *node != own);
-        let new = self.new_snapshot(&format!("{IMAGE_PREFIX}{id}"), clock::now());
+        let new = self.new_snapshot(&format!("{IMAGE_PREFIX}{id}")).await?;
         let path = format!("/images/get?names={id}");
         let mut outcome = Ok(());
         for node in [own].iter().chain(&nodes).take(MAX_SOURCES) {

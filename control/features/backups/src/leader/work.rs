@@ -1,5 +1,6 @@
 //! One backup, test or restore. The archives come from this program's own commands, and go to them,
 //! so that restic and its password stay on the managers.
+use super::Backups;
 use parking_lot::Mutex;
 use shoal_common::programs::Running;
 use shoal_decisions::backups::{self, Series, Work, choose_snapshot};
@@ -119,10 +120,27 @@ impl Runner {
         Ok(())
     }
 
-    pub(super) fn new_snapshot(&self, series: &str, time: Timestamp) -> Stored {
+    /// The first snapshot of a new set. Its number continues the repository's, because the state may
+    /// have been restored from before the last snapshots.
+    pub(super) async fn new_snapshot(&self, series: &str) -> Result<Stored, Failure> {
+        let term = self.manager.part::<Backups>();
+        let term = term.ok_or_else(|| "this manager is no longer the leader".to_owned())?;
         let cluster = self.cluster().to_owned();
-        let snapshot = Snapshot { series: series.to_owned(), cluster, time, ..Snapshot::default() };
-        Stored { snapshot, set_size: 1, images: Vec::new() }
+        let known = *term.sequence.lock();
+        let last = match known {
+            Some(last) => last,
+            None => {
+                let all = self.restic.snapshots().await?;
+                let own = all.iter().filter(|stored| stored.snapshot.cluster == cluster);
+                own.map(|stored| stored.snapshot.order()).fold(0, i64::max)
+            }
+        };
+        let time = clock::now();
+        let sequence = Some(backups::next_sequence(last, time));
+        *term.sequence.lock() = sequence;
+        let snapshot =
+            Snapshot { series: series.to_owned(), cluster, time, sequence, ..Snapshot::default() };
+        Ok(Stored { snapshot, set_size: 1, images: Vec::new() })
     }
 
     /// Stores the output of a command.
@@ -181,7 +199,14 @@ impl Runner {
 
     pub(super) async fn snapshots(&self) -> Result<Vec<Snapshot>, Failure> {
         self.restic.reach(false).await?;
-        Ok(backups::restorable(&self.restic.snapshots().await?))
+        Ok(self.restorable(self.restic.snapshots().await?))
+    }
+
+    pub(super) fn restorable(&self, mut all: Vec<Stored>) -> Vec<Snapshot> {
+        let store = self.manager.store();
+        store
+            .read(|state| backups::order_unnumbered(state, &mut all, self.cluster(), clock::now()));
+        backups::restorable(&all)
     }
 
     /// Gives the snapshot's archive to one of this program's commands, and returns its output. The
