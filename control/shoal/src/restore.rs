@@ -128,7 +128,7 @@ async fn fetch(
     };
     let explained = |error: ResticError| anyhow!("{error}; {}", error.remedy());
     restic.reach(false).await.map_err(explained)?;
-    let all = restorable(&restic.snapshots().await.map_err(explained)?);
+    let all = restorable(&restic.snapshots_to_restore().await.map_err(explained)?);
     let snapshot = choose_snapshot(all.clone(), STATE, arguments.snapshot.as_deref(), "")
         .map_err(|why| anyhow!(why))?;
     if let Some(warning) = future_warning(&all, &snapshot, SystemTime::now().into()) {

@@ -21,7 +21,8 @@ pub(super) async fn load(restic: &Restic, backup: &Restore, data_root: &Path) ->
         return Ok(());
     }
     let store = ImageStore::open(&data_root.join("images"))?;
-    let all = Vec::from_iter(restic.snapshots().await?.into_iter().map(|one| one.snapshot));
+    let all =
+        Vec::from_iter(restic.snapshots_to_restore().await?.into_iter().map(|one| one.snapshot));
     for (id, names) in &wanted {
         let shown = names.first().unwrap_or(id);
         let loaded = async {

@@ -41,7 +41,7 @@ use zeroize::Zeroizing;
 const MIN_VERSION: (u32, u32) = (0, 17);
 /// Time for the repository's first response. restic itself would try for a quarter of an hour.
 const REACH: Duration = Duration::from_secs(30);
-/// Time for the list of snapshots.
+/// Time for a short command.
 const LIST: Duration = Duration::from_secs(300);
 /// Time without progress after which work fails. A node copies a volume before its first byte.
 const STALL: Duration = Duration::from_secs(3 * 3_600);
@@ -152,7 +152,17 @@ impl Restic {
     /// Shoal's snapshots, of all clusters.
     #[boxed]
     pub async fn snapshots(&self) -> Result<Vec<Stored>, ResticError> {
-        let json = self.run(&["snapshots", "--json", "--no-lock", "--tag=shoal"], LIST).await?;
+        self.list(STALL).await
+    }
+
+    /// The same without a time limit. A new host has no cache, and fetches each snapshot separately.
+    #[boxed]
+    pub async fn snapshots_to_restore(&self) -> Result<Vec<Stored>, ResticError> {
+        self.list(Duration::MAX).await
+    }
+
+    async fn list(&self, limit: Duration) -> Result<Vec<Stored>, ResticError> {
+        let json = self.run(&["snapshots", "--json", "--no-lock", "--tag=shoal"], limit).await?;
         let all: Value = serde_json::from_slice(&json).map_err(std::io::Error::from)?;
         Ok(all.as_array().into_iter().flatten().filter_map(names::parse).collect())
     }

@@ -95,3 +95,15 @@ async fn a_locking_command_has_the_clusters_name_and_ends_with_the_daemon() {
     assert_eq!(lines.next_line().await.unwrap().unwrap(), "shoal-ours");
     assert_eq!(running.wait().await.unwrap().0.signal(), Some(2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_waits_for_the_list_of_snapshots_however_long_it_takes() {
+    let programs = tempfile::tempdir().unwrap();
+    // Another test's child could inherit a descriptor that this process writes the script with.
+    let install = r"printf '#!/bin/sh\nexec sleep 600\n' >restic; chmod +x restic";
+    let mut shell = std::process::Command::new("sh");
+    assert!(shell.args(["-c", install]).current_dir(&programs).status().unwrap().success());
+    let slow = restic("a", &format!("PATH={}:/usr/bin:/bin", programs.path().display()));
+    let listed = timeout(100 * STALL, slow.snapshots_to_restore()).await;
+    assert!(listed.is_err(), "{listed:?}");
+}

@@ -22,7 +22,8 @@ const REPORT_TIME: Duration = Duration::from_secs(10);
 impl Runner {
     pub(super) async fn restore(&self, request: &RestoreRequest) -> Result<String, Failure> {
         let store = self.manager.store();
-        let all = self.snapshots().await?;
+        self.restic.reach(false).await?;
+        let all = self.restorable(self.restic.snapshots_to_restore().await?);
         let id = request.snapshot.as_deref();
         let chosen = choose_snapshot(all.clone(), &request.name, id, self.cluster())?;
         let misdated = backups::future_warning(&all, &chosen, clock::now());
