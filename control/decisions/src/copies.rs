@@ -8,10 +8,12 @@
 //! | `listing` | the list |
 //! | `kept` | the names of content that was set aside |
 //! | `ages` | measured times, and which old copies a prune has to leave |
+//! | `clocks` | times that a wrong clock has written |
 //! | `recovery` | the copy and the steps for `volume recover` |
 //! | `findings`, `advice` | what the status says |
 mod advice;
 mod ages;
+mod clocks;
 mod findings;
 mod kept;
 mod listing;
@@ -21,6 +23,7 @@ mod tests;
 
 pub(crate) use advice::{advice, left_behind};
 pub use ages::{Measured, add_measurements, add_snapshots, is_only_current};
+pub use clocks::allow_for_wrong_clocks;
 pub use findings::findings;
 pub use listing::list;
 pub use recovery::{RecoveryError, plan};

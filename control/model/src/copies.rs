@@ -59,6 +59,12 @@ pub struct ListedCopy {
     /// time of the newest file, if the node was asked.
     #[serde(rename = "TimeNano")]
     pub time: Option<Timestamp>,
+    /// For a snapshot, its [order](crate::backups::Snapshot::order).
+    #[serde(skip)]
+    pub sequence: Option<i64>,
+    /// A wrong clock has written its time, so it cannot be compared with other kinds of copies.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub misdated: bool,
     /// Bytes, if known.
     pub size: Option<u64>,
     /// Why it cannot be used now.

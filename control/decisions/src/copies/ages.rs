@@ -76,7 +76,7 @@ pub fn is_only_current(state: &State, volume: &str, node: &str) -> bool {
     !claims.is_empty() && claims.iter().all(|(_, at)| at.is_some_and(|at| at.id == node))
 }
 
-fn from_millis(millis: u64) -> Timestamp {
+pub(super) fn from_millis(millis: u64) -> Timestamp {
     Timestamp(millis.saturating_mul(NANOS_PER_MILLI).try_into().unwrap_or(i64::MAX))
 }
 
@@ -96,6 +96,7 @@ pub fn add_snapshots(state: &State, list: &mut CopyList, snapshots: Option<&[Sna
         list.copies.push(ListedCopy {
             id: format!("{:.8}", snapshot.id),
             time: Some(snapshot.time),
+            sequence: Some(snapshot.order()),
             size: Some(snapshot.size),
             // A repository may be shared with a test cluster that has the same names.
             unavailable: (!has_own).then(|| {

@@ -1,5 +1,8 @@
 //! Chooses the copy for `volume recover`, and finds the volumes that have to come with it.
-use super::kept::{self, Kept};
+use super::{
+    clocks,
+    kept::{self, Kept},
+};
 use crate::volumes::{current_claims, local_volumes, sharing::Sharing};
 use shoal_common::kept_volumes::Reason;
 use shoal_model::{
@@ -28,6 +31,9 @@ pub enum RecoveryError {
         "{0} may have a newer copy, and has not reported yet: try again, or choose a copy with --from"
     )]
     Awaited(String),
+    /// The age of this copy is unknown.
+    #[error("a wrong clock has dated {0}, so the newest copy is unknown: choose one with --from")]
+    Misdated(String),
     /// Nothing is lost, so only the operator can tell which data is wanted.
     #[error(
         "the current copy is available, but {0} may have later data: to use that instead, name it with --from"
@@ -102,7 +108,9 @@ fn newest(list: &CopyList) -> Result<&ListedCopy, RecoveryError> {
     if let Some(node) = list.awaited.iter().chain(silent).next() {
         return Err(RecoveryError::Awaited(node.clone()));
     }
-    list.replacement().ok_or(RecoveryError::NoCopy)
+    let first = list.replacement().ok_or(RecoveryError::NoCopy)?;
+    clocks::doubt(list, first)
+        .map_or(Ok(first), |copy| Err(RecoveryError::Misdated(copy.to_string())))
 }
 
 /// A copy that may be better than the available current one.

@@ -117,3 +117,48 @@ fn an_old_copy_counts_as_newer_unless_the_current_one_is_known_to_be_later() {
     assert!(!is_newer(-20, -10, None), "a newer copy was chosen");
     assert!(!is_newer(10, 20, Some(15)), "the current copy was moved from it");
 }
+
+#[test]
+fn a_wrong_date_never_chooses_the_copy_to_recover_from() {
+    let (mut world, _, reports) = paired("shoal.standby=1m");
+    world.lose("n1");
+    // The snapshots were made in this order, and are dated so many hours after the standby's copy.
+    let source = |world: &World, hours: [i64; 2]| {
+        let snapshots = Vec::from_iter(hours.iter().zip(1..).map(|(hours, number)| Snapshot {
+            id: format!("number{number}"),
+            series: "rows@db".to_owned(),
+            cluster: "cluster".to_owned(),
+            time: Timestamp(world.now.0 + hours * 3_600 * SECOND),
+            sequence: Some(number),
+            size: 1,
+        }));
+        let mut all = list(&world.state, &reports, Some("rows"));
+        add_snapshots(&world.state, &mut all, Some(&snapshots));
+        allow_for_wrong_clocks(&mut all, world.now);
+        plan(&world.state, &all, None).map(|plan| plan.unwrap().source.id)
+    };
+    assert_eq!(source(&world, [240, -1]).unwrap(), "standby");
+    for hours in [[-1, 240], [-1, -240]] {
+        assert_eq!(source(&world, hours), Err(RecoveryError::Misdated("snapshot number2".into())));
+    }
+    world.lose("n2");
+    for hours in [[240, -1], [-1, 240], [-1, -240]] {
+        assert_eq!(source(&world, hours).unwrap(), "number2");
+    }
+}
+
+#[test]
+fn a_prune_leaves_a_copy_that_was_passed_over_while_the_clock_was_ahead() {
+    let mut world = World::with_database("");
+    world.give_volume("n2");
+    let ahead = Timestamp(world.now.0 + 86_400 * SECOND);
+    world.apply(choose_copy(&world.state, "rows", world.state.nodes.get("n2"), ahead).unwrap().0);
+    let mut all = list(&world.state, &Reports::new(), None);
+    add_measurements(&world.state, &mut all, |copy| {
+        let age = if copy.kind == CopyKind::Old { 60 * SECOND } else { 0 };
+        Some(Measured { size: 1, written: Some(Timestamp(world.now.0 - age)) })
+    });
+    assert!(!all.copies[1].newer, "by the times alone it is outdated");
+    allow_for_wrong_clocks(&mut all, world.now);
+    assert!(all.copies[1].newer);
+}

@@ -26,7 +26,10 @@ use shoal_model::{
     standby::StandbyCall,
 };
 use shoal_volumes::VolumeError;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::SystemTime,
+};
 
 type Nodes = Option<Extension<Cluster>>;
 
@@ -44,6 +47,7 @@ async fn list(State(ctx): State<ApiContext>, nodes: Nodes, params: Params) -> An
     if params.flag("size") {
         measure(&ctx, nodes, &mut list).await?;
     }
+    copies::allow_for_wrong_clocks(&mut list, SystemTime::now().into());
     Ok(ok(json!(list)))
 }
 
@@ -66,6 +70,7 @@ async fn recovery(
         };
         ctx.read(|state| copies::add_snapshots(state, &mut list, snapshots.as_deref()))?;
     }
+    copies::allow_for_wrong_clocks(&mut list, SystemTime::now().into());
     let from = params.get("from").filter(|id| !id.is_empty());
     let planned = ctx.read(|state| copies::plan(state, &list, from))?;
     tracing::debug!(volume, from, ?planned, "planned a recovery");

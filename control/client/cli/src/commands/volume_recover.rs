@@ -165,6 +165,7 @@ fn table(list: &CopyList) -> Table {
     for copy in &list.copies {
         let note = match &copy.unavailable {
             Some(why) => why,
+            None if copy.misdated => "dated by a wrong clock",
             None if Some(copy) == newest => "newest available",
             None if copy.newer => "may have writes that the current copy lacks",
             None => "",
