@@ -31,7 +31,7 @@ pub use findings::{findings, statuses};
 pub(crate) use former::is_leaving;
 pub use former::is_replaced;
 pub use node::{LEASE, StandbyNode};
-pub use pairs::{plan, take_over};
+pub use pairs::{plan, plan_at, take_over};
 pub use policy::check_labels;
 
 use shoal_model::{

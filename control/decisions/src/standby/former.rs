@@ -28,7 +28,8 @@ pub fn is_replaced(round: &Round, present: &[ContentId]) -> bool {
     } else if round.contents.is_empty() {
         present.iter().any(|content| content.created > round.time)
     } else {
-        !ContentId::are_same(&round.contents, present) || present[0].sent < Some(round.time)
+        !ContentId::are_same(&round.contents, present)
+            || present[0].sent < round.contents[0].sent.max(Some(round.time))
     }
 }
 

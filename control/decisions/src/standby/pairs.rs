@@ -23,6 +23,16 @@ const REMEMBERED: Duration = Duration::from_secs(86_400);
 
 /// The next changes, which must be applied together. Empty if all pairs are as they should be.
 pub fn plan(state: &State, reports: &Reports, now: Timestamp) -> Vec<Change> {
+    plan_at(state, reports, now, now)
+}
+
+/// The same where the state's time may be ahead of the time of day, `now`.
+pub fn plan_at(
+    state: &State,
+    reports: &Reports,
+    state_time: Timestamp,
+    now: Timestamp,
+) -> Vec<Change> {
     let (pairs, groups) = (PAIRS.values(state), groups(state));
     let of_pairs = pairs.iter().map(|pair| {
         match (&pair.takeover, groups.iter().find(|group| group.is_of(state, pair))) {
@@ -37,7 +47,7 @@ pub fn plan(state: &State, reports: &Reports, now: Timestamp) -> Vec<Change> {
             (_, None) => remove(state, pair),
             _ if !state.nodes.contains_key(&pair.standby) => remove(state, pair),
             (Some(takeover), Some(group)) => advance(state, reports, group, pair, takeover, now),
-            (None, Some(group)) if has_better_standby(state, group, pair, &pairs, now) => {
+            (None, Some(group)) if has_better_standby(state, group, pair, &pairs, state_time) => {
                 remove(state, pair)
             }
             (None, Some(group)) => put(state, &followed(state, reports, group, pair.clone(), now)),
@@ -103,6 +113,9 @@ pub(super) fn check_automatic(
     let round = round_of(reports, pair).ok_or("it has no complete copy")?;
     if !is_leased(reports, pair) && !bugs::active(Bug::TakeOverWithoutLease) {
         return Err("the task has no lease, and may still run".to_owned());
+    }
+    if round.time.is_far_after(time.after(REBOOT)) {
+        return Err("the copy is dated in the future, so its age is unknown".to_owned());
     }
     if time.since(round.time) > limit {
         return Err(format!("the copy is older than {}", span(limit)));
@@ -185,7 +198,9 @@ fn advance(
         };
     }
     let is_needless = group.policy.takeover.is_none() || group.writer.is_some_and(Node::is_alive);
-    if is_back || is_needless && !takeover.by_hand {
+    // One that a clock ahead has begun would wait for that time, so it begins again.
+    let is_misdated = takeover.began.is_far_after(now);
+    if is_back || (is_needless || is_misdated) && !takeover.by_hand {
         return with(None);
     }
     let is_given_up = |writer: &Node| {

@@ -251,3 +251,31 @@ fn after_failing_back_the_notice_names_the_volume_with_the_lost_writes() {
     world.set_volumes("n1", &["rows", KEPT]);
     assert!(remedy(&world).contains(KEPT));
 }
+
+#[test]
+fn a_disk_that_is_rolled_back_to_when_its_clock_was_ahead_counts_as_replaced() {
+    let content = |sent| ContentId { inode: 7, created: Timestamp(0), sent: Some(Timestamp(sent)) };
+    let round = Round { time: Timestamp(5), contents: vec![content(901)], ..Round::default() };
+    assert!(is_replaced(&round, &[content(900)]));
+    assert!(!is_replaced(&round, &[content(901)]));
+}
+
+#[test]
+fn a_copy_from_the_future_does_not_pass_for_a_fresh_one() {
+    let (mut world, _, reports) = paired(AUTOMATIC);
+    world.lose("n1");
+    assert!(planned(&mut world, &reports).takeover.is_some());
+    world.now.0 -= 3_600_000_000_000;
+    assert_eq!(planned(&mut world, &reports).takeover, None);
+}
+
+#[test]
+fn a_lost_standby_is_replaced_while_the_states_time_is_ahead() {
+    let (mut world, pair, reports) = paired("shoal.standby=1m");
+    let wall = world.now;
+    world.pass(400 * 86_400_000);
+    world.lose(&pair.standby);
+    world.pass(601_000);
+    world.apply(plan_at(&world.state, &reports, world.now, wall));
+    assert!(PAIRS.values(&world.state).is_empty());
+}

@@ -50,7 +50,7 @@ impl Subject for Addresses {
     type Orders = AddressOrders;
     type Report = AddressReport;
 
-    fn plan(&self, state: &State, reports: &Reports) -> Vec<Change> {
+    fn plan(&self, state: &State, reports: &Reports, _state_time: Timestamp) -> Vec<Change> {
         floating::plan(state, reports, &self.0.missing_on(state, reports.keys()))
     }
 

@@ -53,8 +53,12 @@ impl Subject for Standby {
     type Orders = Directions;
     type Report = Report;
 
-    fn plan(&self, state: &State, reports: &Reports) -> Vec<Change> {
-        [standby::plan(state, reports, clock::now()), protection::plan(state, reports)].concat()
+    fn plan(&self, state: &State, reports: &Reports, state_time: Timestamp) -> Vec<Change> {
+        [
+            standby::plan_at(state, reports, state_time, clock::now()),
+            protection::plan(state, reports),
+        ]
+        .concat()
     }
 
     fn nodes(state: &State, reports: &Reports) -> BTreeSet<String> {

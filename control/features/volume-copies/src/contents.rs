@@ -23,8 +23,11 @@ pub fn content_id(volumes: &Volumes, name: &str) -> Option<ContentId> {
     })
 }
 
-/// Has to be on the disk before the standby commits the round.
+/// Has to be on the disk before the standby commits the round. The note rises even if the clock
+/// goes back, so that a lower one always shows a disk that was rolled back.
 pub fn note_round(volumes: &Volumes, name: &str, time: Timestamp) -> io::Result<()> {
     let path = volumes.content(name).map_err(io::Error::other)?.with_file_name(SENT);
+    let last = content_id(volumes, name).and_then(|content| content.sent);
+    let time = last.map_or(time, |last| time.max(Timestamp(last.0.saturating_add(1))));
     replace_file(&path, time.0.to_string().as_bytes(), Durability::PowerCut)
 }

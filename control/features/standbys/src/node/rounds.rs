@@ -133,10 +133,10 @@ impl Rounds<'_> {
         let volumes = self.own.runtime.volumes();
         let size = |name: &String| disk_usage(&volumes.content(name).ok()?).ok();
         let sizes = pair.volumes.iter().map(size).collect::<Option<_>>().unwrap_or_default();
-        let contents = self.same_contents(pair)?;
         if let Some(first) = pair.volumes.first() {
             note_round(volumes, first, round.time).map_err(unreadable)?;
         }
+        let contents = self.same_contents(pair)?;
         tracing::debug!(volumes = ?pair.volumes, bytes = self.bytes, frozen = ?round.pause, "sent a sync");
         self.link.say(&Word::Commit(Round { bytes: self.bytes, contents, sizes, ..round }))?;
         matches!(self.link.receive()?, Received::Word(Word::Applied))

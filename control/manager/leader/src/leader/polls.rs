@@ -14,7 +14,7 @@ use shoal_common::{Boxed, next_tick, spawn, tick};
 use shoal_identity::{
     CONNECT_TIMEOUT, Dialer, IdentityError, NodeCertificate, connect_for_streams, node_config,
 };
-use shoal_model::{Change, NodeState, State};
+use shoal_model::{Change, NodeState, State, Timestamp};
 use shoal_rpc::Json;
 use shoal_store::Store;
 use std::{
@@ -50,7 +50,7 @@ pub trait Subject: Sized + Send + Sync + 'static {
     type Report: DeserializeOwned + Send;
 
     /// Changes that must be applied together.
-    fn plan(&self, state: &State, reports: &Reports<Self>) -> Vec<Change>;
+    fn plan(&self, state: &State, reports: &Reports<Self>, state_time: Timestamp) -> Vec<Change>;
     /// The ids of the nodes to call.
     fn nodes(state: &State, reports: &Reports<Self>) -> BTreeSet<String>;
     /// The orders for one node.
@@ -111,7 +111,8 @@ impl<T: Subject> Polls<T> {
         loop {
             let mut has_changed = false;
             let planned = edit::change(&self.store, |state| {
-                let changes = self.subject.plan(state, &self.reports.lock());
+                let state_time = self.store.time(state, crate::clock::now());
+                let changes = self.subject.plan(state, &self.reports.lock(), state_time);
                 has_changed = !changes.is_empty();
                 has_changed.then_some(changes)
             });
