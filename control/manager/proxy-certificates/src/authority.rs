@@ -14,25 +14,56 @@ const LIFE: i64 = 90 * DAY;
 /// Certificates start so much earlier, for clients whose clocks are behind.
 const SKEW: i64 = HOUR;
 
+/// Time from start to end of a certificate, unless a clock was wrong.
+pub(crate) const USUAL_SPAN: i64 = SKEW + LIFE;
+
 /// Makes a root and its key.
 pub(crate) fn create(now: i64) -> Result<KeyedChain, rcgen::Error> {
     // Browsers refuse two roots with one name, and a user may trust several clusters.
     let name = format!("Shoal HTTP CA {:08x}", rand::random::<u32>());
-    let mut params = parameters(&[], now - SKEW, now + ROOT_LIFE)?;
+    root(&name, &Zeroizing::new(KeyPair::generate()?), now - SKEW, now + ROOT_LIFE)
+}
+
+/// The root with dates that include `now`, if a wrong clock has given it others. Its name and key stay,
+/// so clients that have installed it need no change.
+pub(crate) fn redated(old: &KeyedChain, now: i64) -> Result<Option<KeyedChain>, rcgen::Error> {
+    let block = x509_parser::pem::parse_x509_pem(old.chain.as_bytes());
+    let (_, block) = block.map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
+    let parsed = block.parse_x509().map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
+    let start = parsed.validity().not_before.timestamp();
+    let end = parsed.validity().not_after.timestamp();
+    if (start..end).contains(&now) {
+        return Ok(None);
+    }
+    let name = parsed.subject().iter_common_name().find_map(|name| name.as_str().ok());
+    let name = name.ok_or(rcgen::Error::CouldNotParseCertificate)?;
+    let key = Zeroizing::new(KeyPair::from_pem(&old.key)?);
+    root(name, &key, start.min(now - SKEW), end.max(now + ROOT_LIFE)).map(Some)
+}
+
+fn root(name: &str, key: &KeyPair, start: i64, end: i64) -> Result<KeyedChain, rcgen::Error> {
+    let mut params = parameters(&[], start, end)?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let key = Zeroizing::new(KeyPair::generate()?);
-    let chain = params.self_signed(&*key)?.pem();
+    let chain = params.self_signed(key)?.pem();
     Ok(KeyedChain { chain, key: Zeroizing::new(key.serialize_pem()) })
 }
 
-/// Makes a key and a certificate for these names.
-pub(crate) fn sign(root: &KeyedChain, names: &[String], now: i64) -> Result<Certificate, String> {
+/// Makes a key and a certificate for these names. If the `previous` one starts in the future, this
+/// clock may be the wrong one, so the new one keeps its end.
+pub(crate) fn sign(
+    root: &KeyedChain,
+    names: &[String],
+    previous: Option<&Certificate>,
+    now: i64,
+) -> Result<Certificate, String> {
+    let future = previous.filter(|previous| previous.start > now);
+    let end = future.map_or(now + LIFE, |future| future.end.max(now + LIFE));
     let make = || {
         let root_key = Zeroizing::new(KeyPair::from_pem(&root.key)?);
         let issuer = Issuer::from_ca_cert_pem(&root.chain, &*root_key)?;
-        let mut params = parameters(names, now - SKEW, now + LIFE)?;
+        let mut params = parameters(names, now - SKEW, end)?;
         params.distinguished_name.push(DnType::OrganizationName, "Shoal");
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -54,6 +85,45 @@ pub(crate) fn parameters(
     let date = |time| OffsetDateTime::from_unix_timestamp(time).map_err(|_| rcgen::Error::Time);
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name = DistinguishedName::new();
-    (params.not_before, params.not_after) = (date(start)?, date(end)?);
+    (params.not_before, params.not_after) = (date(start.max(0))?, date(end)?);
     Ok(params)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustls::{
+        RootCertStore,
+        client::verify_server_cert_signed_by_trust_anchor,
+        pki_types::{CertificateDer, UnixTime, pem::PemObject},
+        server::ParsedCertificate,
+    };
+    use std::time::Duration;
+
+    fn accepts(root: &KeyedChain, leaf: &Certificate, now: i64) -> bool {
+        let der = |pem: &KeyedChain| CertificateDer::from_pem_slice(pem.chain.as_bytes()).unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(der(root)).unwrap();
+        let leaf = der(&leaf.pem);
+        let leaf = ParsedCertificate::try_from(&leaf).unwrap();
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(now.unsigned_abs()));
+        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], time, algorithms.all).is_ok()
+    }
+
+    #[test]
+    fn what_replaces_a_future_root_and_certificate_is_valid_by_both_clocks() {
+        let now = 20_000 * DAY;
+        let ahead = now + 400 * DAY;
+        let names = ["a.internal".to_owned()];
+        let installed = create(ahead).unwrap();
+        let future = sign(&installed, &names, None, ahead).unwrap();
+        assert!(!accepts(&installed, &future, now));
+        let root = redated(&installed, now).unwrap().unwrap();
+        let leaf = sign(&root, &names, Some(&future), now).unwrap();
+        for time in [now, ahead] {
+            assert_eq!(redated(&root, time), Ok(None));
+            assert!(accepts(&root, &leaf, time) && accepts(&installed, &leaf, time));
+        }
+    }
 }

@@ -52,6 +52,8 @@ pub(crate) enum Step {
     Copy(String, Secret),
     /// Remove a record.
     Forget(String),
+    /// Move a record's times from the future to the present.
+    Rewind(String),
     /// Note since when nothing wants a record.
     Abandon(String),
     /// Note that a record is needed, and the issuer of an imported certificate.
@@ -93,6 +95,7 @@ pub(crate) fn plan(situation: &Situation<'_>) -> Plan {
     let mut planner = Planner { at: situation, plan: Plan::default(), free: 0 };
     planner.free = MAX_RUNNING.saturating_sub(situation.running.len());
     planner.copy_secrets();
+    planner.undo_future_times();
     // The copies decide what is covered.
     if planner.plan.steps.is_empty() {
         planner.retire();
@@ -146,6 +149,15 @@ impl<'a> Planner<'a> {
         }
     }
 
+    fn undo_future_times(&mut self) {
+        for (&key, stored) in self.at.known {
+            let Some(record) = stored.managed() else { continue };
+            if record.has_future_times(self.at.now) {
+                self.plan.steps.push(Step::Rewind(key.to_owned()));
+            }
+        }
+    }
+
     /// Deals with the records that no need has.
     fn retire(&mut self) {
         let mut wanted_names = None;
@@ -165,6 +177,8 @@ impl<'a> Planner<'a> {
             let end = match &record.certificate {
                 // The pause must outlast a new deployment.
                 None => record.failure.as_ref().map_or(0, |f| f.retry_at).max(since + DAY),
+                // It would keep the names that it covers from getting a valid one.
+                Some(_) if record.is_signed_ahead(self.at.now) => 0,
                 Some(certificate) if self.is_past(since + KEPT) => {
                     let wanted = wanted_names.get_or_insert_with(|| wanted(self.at.needs));
                     let serves = certificate.names.iter().any(|name| wanted.contains(name));
@@ -200,7 +214,8 @@ impl<'a> Planner<'a> {
                 continue;
             }
             let record = self.record(key);
-            let is_due = self.is_past(need.due_at(record));
+            let is_due = record.is_some_and(|record| record.is_signed_ahead(self.at.now))
+                || self.is_past(need.due_at(record));
             let is_covered = is_due && !self.is_past(covers.until(need, record));
             let end = record.and_then(|record| record.certificate.as_ref()).map_or(0, |c| c.end);
             let is_leftover = !need.is_wanted && record.is_some_and(|r| r.is_imported);

@@ -1,6 +1,6 @@
 //! What is stored. Records outlive versions: a field is never renamed, a new one has a default, and
 //! a record of an unknown kind is left alone.
-use crate::{HOUR, Record, Records, pem};
+use crate::{DAY, HOUR, Record, Records, authority::USUAL_SPAN, pem, retry::LONGEST_ASKED};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use serde::{Deserialize, Serialize};
 use shoal_routes::{Challenge, Entry, KeyedChain};
@@ -11,6 +11,11 @@ use zeroize::Zeroizing;
 pub(crate) const AUTHORITY_KEY: &str = "authority";
 /// Room for a usual record. A buffer that grows would leave copies of keys behind.
 const USUAL_BYTES: usize = 16 * 1024;
+/// A certificate that spans the times of two clocks is replaced after this time, since some clients
+/// reject long ones.
+const BRIDGE_TIME: i64 = 7 * DAY;
+/// A recorded time that is further ahead was written by a wrong clock.
+const MAX_AHEAD: i64 = HOUR / 2;
 
 /// One record.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -149,6 +154,8 @@ pub(crate) struct Failure {
     pub(crate) attempts: usize,
     /// Those of them that the CA has refused.
     pub(crate) refusals: usize,
+    /// When the last one failed. 0 from versions up to 0.5.0.
+    pub(crate) failed_at: i64,
     pub(crate) retry_at: i64,
     /// The time that the CA has named.
     pub(crate) not_before: i64,
@@ -179,15 +186,44 @@ impl Order {
     }
 }
 
+impl Failure {
+    fn is_ahead(&self, now: i64) -> bool {
+        self.failed_at.max(self.not_before - LONGEST_ASKED) > now + MAX_AHEAD
+    }
+}
+
 impl Managed {
     /// When the certificate is to be renewed.
     pub(crate) fn renew_at(&self) -> Option<i64> {
         let Certificate { start, end, .. } = self.certificate.as_ref()?;
         let life = end - start;
+        if self.issuer == Some(Issuer::Own) && life > USUAL_SPAN && !self.is_imported {
+            return Some((self.obtained + BRIDGE_TIME).min(end - BRIDGE_TIME));
+        }
         // A window is not trusted with the last days, which repeated attempts may need.
         let at = self.window.map_or(end - life / 3, |window| window.chosen.min(end - life / 10));
         // A wrong clock, or a CA that finds each new certificate due, must not cause a storm.
         Some(at.max(self.obtained + HOUR.min(life / 2)))
+    }
+
+    /// Whether the own CA has signed its certificate at a time that is now in the future.
+    pub(crate) fn is_signed_ahead(&self, now: i64) -> bool {
+        self.issuer == Some(Issuer::Own) && self.certificate.iter().any(|held| held.start > now)
+    }
+
+    /// Whether a clock that was ahead has written times that would delay the next order.
+    pub(crate) fn has_future_times(&self, now: i64) -> bool {
+        self.ordered.iter().chain([&self.obtained]).any(|time| *time > now + MAX_AHEAD)
+            || self.failure.iter().any(|failure| failure.is_ahead(now))
+    }
+
+    /// Moves those times to the present.
+    pub(crate) fn rewind(&mut self, now: i64) {
+        let began = self.order.as_mut().map(|order| &mut order.began);
+        for time in self.ordered.iter_mut().chain([&mut self.obtained]).chain(began) {
+            *time = now.min(*time);
+        }
+        self.failure.take_if(|failure| failure.is_ahead(now));
     }
 
     pub(crate) fn has_proofs(&self) -> bool {

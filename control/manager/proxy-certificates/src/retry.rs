@@ -9,7 +9,7 @@ const AFTER_TROUBLE: [i64; 5] = [5, 15, MINUTE, 2 * MINUTE, 5 * MINUTE];
 /// The pause at a CA's limit, if it names none.
 const AT_A_LIMIT: i64 = HOUR;
 /// The longest pause that a CA can ask for. Let's Encrypt's limits span a week at most.
-const LONGEST_ASKED: i64 = 7 * DAY;
+pub(crate) const LONGEST_ASKED: i64 = 7 * DAY;
 /// Most characters of a stored error.
 const MAX_ERROR: usize = 1000;
 
@@ -64,6 +64,7 @@ impl Setback {
             setup: setup.to_owned(),
             attempts: attempts + 1,
             refusals: refusals + usize::from(is_refusal),
+            failed_at: now,
             retry_at: now + pause + jitter,
             not_before: now + asked,
         }

@@ -23,6 +23,8 @@ use tokio::{
 
 /// The longest sleep. The clock may jump, and an import adds records without a word.
 const LONGEST_SLEEP: i64 = MINUTE;
+/// Time between two checks whether the clock was set.
+const CLOCK_CHECK: Duration = Duration::from_secs(5);
 /// Most writes by one plan, so that new inputs do not wait for thousands of them. So many fit
 /// into one proposal to the store.
 const MAX_WRITES: usize = 200;
@@ -42,6 +44,7 @@ pub async fn run(cluster: Arc<dyn Cluster>, mut inputs: watch::Receiver<Arc<Inpu
         running: BTreeMap::new(),
         surveys: JoinSet::new(),
         schedule: Schedule::default(),
+        last_turn: 0,
     };
     let mut has_sender = true;
     loop {
@@ -52,7 +55,20 @@ pub async fn run(cluster: Arc<dyn Cluster>, mut inputs: watch::Receiver<Arc<Inpu
             Some(ended) = keeper.tasks.join_next_with_id() => keeper.ended(ended).await,
             Some(found) = keeper.surveys.join_next() => keeper.schedule.note(found.unwrap_or_default()),
             () = tokio::time::sleep(pause) => {}
+            () = clock_leaves(keeper.last_turn) => {}
         }
+    }
+}
+
+/// Whether more lies between two times than a sleep can explain.
+fn is_jump(before: i64, now: i64) -> bool {
+    (now - before).abs() > 2 * LONGEST_SLEEP
+}
+
+/// Returns when the clock has jumped away from this time.
+async fn clock_leaves(time: i64) {
+    while !is_jump(time, now()) {
+        shoal_common::tick(CLOCK_CHECK).await;
     }
 }
 
@@ -95,12 +111,17 @@ struct Keeper {
     running: BTreeMap<String, (AbortHandle, Option<Arc<Need>>)>,
     surveys: JoinSet<survey::Found>,
     schedule: Schedule,
+    last_turn: i64,
 }
 
 impl Keeper {
     /// Makes a plan and obeys it. Returns the time until the next.
     async fn turn(&mut self, inputs: Arc<Inputs>) -> Duration {
         let now = now();
+        if is_jump(std::mem::replace(&mut self.last_turn, now), now) {
+            self.schedule = Schedule::default();
+            redate_root(&self.store, now).await;
+        }
         self.records.refresh(&self.store.cluster.records(), |_, bytes| Stored::read(bytes));
         self.own.refresh(&inputs.own, |name, bytes| {
             (records::secret_key(name), pem::read(bytes).map_err(|error| error.to_string()))
@@ -151,10 +172,14 @@ impl Keeper {
                 Step::Copy(key, copy) => batch.put(&key, Some(&Stored::Secret(copy))),
                 Step::Forget(key) => batch.put(&key, None),
                 Step::Abandon(key) => batch.change(&key, |r| r.unwanted_since = Some(now())),
+                Step::Rewind(key) => batch.change(&key, |record| record.rewind(now())),
                 Step::Adopt(need) => batch.change(&need.key, |record| plan::adopt(record, &need)),
                 Step::Sign(need) => {
                     let root = root.clone().expect("it was read for this step");
-                    match root.and_then(|root| authority::sign(&root, &need.names, now())) {
+                    let previous = store.managed(&need.key).and_then(|record| record.certificate);
+                    match root.and_then(|root| {
+                        authority::sign(&root, &need.names, previous.as_ref(), now())
+                    }) {
                         Ok(new) => batch.change_for(&need, |r| r.renew(new, Issuer::Own, now())),
                         Err(error) => failed.push((need, error)),
                     }
@@ -202,6 +227,22 @@ impl Keeper {
 
 fn is_write(step: &Step) -> bool {
     !matches!(step, Step::Order(_) | Step::Withdraw(_) | Step::Cancel(_))
+}
+
+async fn redate_root(store: &Store, now: i64) {
+    let Some(Stored::Authority(root)) = store.get(AUTHORITY_KEY) else { return };
+    match authority::redated(&root, now) {
+        Ok(None) => {}
+        Ok(Some(root)) => {
+            tracing::warn!(
+                "the proxy's root certificate is not valid by this clock, and gets new dates"
+            );
+            store.put(AUTHORITY_KEY, Some(&Stored::Authority(root))).await;
+        }
+        Err(error) => {
+            tracing::warn!(%error, "cannot check the dates of the proxy's root certificate")
+        }
+    }
 }
 
 /// The root of the own CA, which is stored before it signs anything.

@@ -37,7 +37,7 @@ fn keys_are_read_in_all_usual_forms() {
 #[test]
 fn order_line_ends_marks_and_repetitions_do_not_matter() {
     let root = authority::create(0).unwrap();
-    let KeyedChain { chain, key } = authority::sign(&root, &["a.org".into()], 0).unwrap().pem;
+    let KeyedChain { chain, key } = authority::sign(&root, &["a.org".into()], None, 0).unwrap().pem;
     let parts = ["\u{feff}", root.chain.trim(), &key, "subject=a\n\u{feff}", &chain, &chain];
     let certificate = read(parts.concat().replace('\n', "\r\n  ").as_bytes()).unwrap();
     assert_eq!(certificate.pem, KeyedChain { chain: chain + &root.chain, key });

@@ -129,6 +129,7 @@ impl World {
         };
         match step {
             Step::Abandon(key) => change("abandon", &key, &|r| r.unwanted_since = Some(now)),
+            Step::Rewind(key) => change("rewind", &key, &|record| record.rewind(now)),
             Step::Adopt(need) => change("adopt", &need.key, &|record| adopt(record, &need)),
             Step::Withdraw(key) => change("withdraw", &key, &|record| record.order = None),
             Step::Forget(key) => {
@@ -430,4 +431,25 @@ fn thousands_of_names_are_ordered_few_at_once_and_within_the_limit_of_the_accoun
     assert_eq!(world.plan(NOW).steps.len(), 1);
     world.hold("http", "n0.org", 90).ordered = vec![NOW - MINUTE];
     assert_eq!(world.plan(NOW), Plan { steps: Vec::new(), wake: Some(NOW + 2 * HOUR) });
+}
+
+#[test]
+fn the_own_ca_replaces_a_certificate_from_the_future_at_once_and_a_long_one_after_a_week() {
+    let mut world = World::new(&[("own", "a.internal")]);
+    world.hold("own", "a.internal", 490).obtained = NOW + 400 * DAY;
+    assert_eq!(world.steps(NOW), ["rewind a.internal", "sign a.internal"]);
+    world.record("own", "a.internal").certificate.as_mut().unwrap().end = NOW + 490 * DAY;
+    assert_eq!(world.plan(NOW).wake, Some(NOW + 7 * DAY));
+}
+
+#[test]
+fn times_from_a_clock_that_was_ahead_delay_no_order() {
+    for ahead in [3 * HOUR, 400 * DAY] {
+        let mut world = World::new(&[("http", "a.org"), ("http", "b.org")]);
+        world.hold("http", "a.org", 10).obtained = NOW + ahead;
+        world.fail("http", "b.org", 1, NOW + ahead + MINUTE);
+        world.record("http", "b.org").failure.as_mut().unwrap().failed_at = NOW + ahead;
+        assert_eq!(world.steps(NOW), ["order b.org", "rewind a.org", "rewind b.org"]);
+        assert_eq!(world.steps(NOW + HOUR), ["order a.org"]);
+    }
 }

@@ -119,6 +119,7 @@ fn route_table(routes: &RouteTable) -> Table {
 fn state(certificate: &CertificateStatus, now: i64) -> &'static str {
     match (certificate.valid, &certificate.error) {
         (Some((_, end)), _) if end <= now => "expired",
+        (Some((start, _)), _) if start > now + 60 => "not valid yet",
         (Some(_), None) => "valid",
         (Some(_), Some(_)) => "valid, not renewed",
         (None, None) => "ordering",
