@@ -6,6 +6,7 @@
 //! | `nodes` | nodes that are down, paused or drained; managers |
 //! | `versions` | nodes of different versions |
 //! | `reports` | disks, clocks, certificates, paths and ejected tasks, which only the nodes know |
+//! | `leader_clock` | a leader's clock that contradicts the state |
 //! | `unanswering` | running tasks that are frozen, and ports at which no task accepts connections |
 //! | `checks` | readiness checks that no task or too many tasks pass, or that do not work |
 //! | `requests` | routes and services whose requests all fail |
@@ -32,6 +33,7 @@ mod firewall;
 mod fixed_addresses;
 mod host;
 mod labels;
+mod leader_clock;
 mod names;
 pub(crate) mod nodes;
 mod oom_kills;
@@ -55,6 +57,7 @@ mod volumes;
 
 pub use explanation::explain_service;
 pub use host::{DockerPresence, HostFacts, ManagerProbe, WslNetwork, check_host};
+pub use leader_clock::LeaderClock;
 pub use nodes::NODE_LEFT;
 pub use own_copies::{OwnCopies, OwnStandby};
 pub use own_node::{

@@ -67,10 +67,10 @@ pub use dependencies::{
     DependencyError, check_existence, check_references, dependency_object, new_dependency, relabel,
 };
 pub use diagnosis::{
-    DockerPresence, FailingRequests, HealthReports, HostFacts, ManagerContact, ManagerProbe,
-    NODE_LEFT, OwnCopies, OwnMembership, OwnNode, OwnStandby, Returns, WslNetwork, check_host,
-    cluster_status, cluster_status_at, explain_service, node_status, quorum_lost, versions_in_use,
-    without_leader,
+    DockerPresence, FailingRequests, HealthReports, HostFacts, LeaderClock, ManagerContact,
+    ManagerProbe, NODE_LEFT, OwnCopies, OwnMembership, OwnNode, OwnStandby, Returns, WslNetwork,
+    check_host, cluster_status, cluster_status_at, explain_service, node_status, quorum_lost,
+    versions_in_use, without_leader,
 };
 pub use drains::Drains;
 pub use fixed_addresses::{FixedAddressError, check_fixed_addresses};

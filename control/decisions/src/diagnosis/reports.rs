@@ -23,7 +23,9 @@ pub(super) fn findings(state: &State, health: &HealthReports, now: Timestamp) ->
         found.extend(super::ports::kept(state, node.hostname(), &health.kept_ports));
     }
     let clocks = ready.iter().map(|(node, health)| (node.hostname(), *health)).collect();
-    found.extend(wrong_clocks(clocks));
+    let is_leader_behind =
+        state.cluster.iter().any(|cluster| cluster.meta.created.is_far_after(now));
+    found.extend(wrong_clocks(clocks, is_leader_behind));
     let root_ends = ready.iter().filter_map(|(_, health)| health.root_ends).min();
     found.extend(root_ends.map(|end| root_certificate(end, now)));
     found.extend(paths::findings(state, &ready));
@@ -49,7 +51,13 @@ pub(super) fn of_node(name: &str, health: &NodeHealth, now: Timestamp) -> Vec<Fi
                     span(end.since(now))
                 ),
             ),
-            false => (Severity::Critical, "the node's certificate has expired".to_owned()),
+            false => (
+                Severity::Critical,
+                format!(
+                    "the node's certificate has expired, unless the clock is wrong: it shows {}",
+                    crate::utc(now)
+                ),
+            ),
         };
         let remedy = format!(
             "make sure the node can reach a manager at port 2377/tcp; its daemon's log says why \
@@ -97,8 +105,8 @@ pub(super) fn nearly_full(object: &str, name: &str, disk: &NearlyFullDisk) -> Fi
 }
 
 /// Clocks are compared with the middle one, because the leader's own may be wrong. Of two middle
-/// ones, the one nearer to the leader's counts.
-fn wrong_clocks(nodes: Vec<(&str, &NodeHealth)>) -> Vec<Finding> {
+/// ones, the one nearer to the leader's counts, unless that shows a time before the cluster existed.
+fn wrong_clocks(nodes: Vec<(&str, &NodeHealth)>, is_leader_behind: bool) -> Vec<Finding> {
     let mut offsets: Vec<i64> = nodes.iter().map(|(_, h)| h.clock_ahead_seconds).collect();
     offsets.sort_unstable();
     let (Some(low), Some(high)) = (
@@ -107,7 +115,7 @@ fn wrong_clocks(nodes: Vec<(&str, &NodeHealth)>) -> Vec<Finding> {
     ) else {
         return Vec::new();
     };
-    let middle = if low.abs() <= high.abs() { low } else { high };
+    let middle = if low.abs() <= high.abs() && !is_leader_behind { low } else { high };
     let first = nodes.iter().filter_map(|(_, health)| health.clock_wrong_since).min();
     let wrong = nodes.iter().filter_map(|(name, health)| {
         let ahead = health.clock_ahead_seconds - middle;

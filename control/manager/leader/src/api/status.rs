@@ -1,10 +1,13 @@
 //! What is wrong with the cluster, and what a service waits for. The leader knows both, because the
 //! nodes report their health to it.
-use crate::{Control, Manager, api::forward::ManagerCall, clock, error::not_found, leader::Term};
+use crate::{
+    Control, Manager, api::forward::ManagerCall, clock, cluster::node_validity, error::not_found,
+    leader::Term,
+};
 use futures_util::future::join_all;
 use shoal_common::boxed;
 use shoal_decisions::{
-    HealthReports, ManagerContact, cluster_status, cluster_status_at, explain_service,
+    HealthReports, LeaderClock, ManagerContact, cluster_status, cluster_status_at, explain_service,
     versions_in_use,
 };
 use shoal_model::{
@@ -35,11 +38,22 @@ impl Manager {
         let all = [
             term.http.findings(&term.requests, now),
             term.scaler.findings(),
+            Vec::from_iter(self.store().read(|state| self.wrong_clock(state, term, now))),
             self.store().read(shoal_decisions::protection::findings),
             self.store().read(shoal_decisions::copies::findings),
             term.features.iter().flat_map(|part| part.findings(self, now)).collect(),
         ];
         all.concat()
+    }
+
+    fn wrong_clock(&self, state: &State, term: &Term, now: Timestamp) -> Option<Finding> {
+        let clock = LeaderClock {
+            hostname: state.nodes.get(self.node_id())?.hostname(),
+            now,
+            led_for: term.session_context.heartbeats.led_for(),
+            lifetime: node_validity(&state.cluster.as_ref()?.spec),
+        };
+        clock.finding(state)
     }
 
     fn status_of(&self, state: &State, reports: &HealthReports) -> ClusterStatus {

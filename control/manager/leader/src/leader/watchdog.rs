@@ -73,6 +73,11 @@ struct Returns {
 }
 
 impl Heartbeats {
+    /// How long this manager has led.
+    pub(crate) fn led_for(&self) -> Duration {
+        self.uptime.now().since(Timestamp::default())
+    }
+
     /// Creates the table for a term in which nodes have this long to connect.
     pub(crate) fn new(uptime: Uptime, time_to_return: Duration) -> Heartbeats {
         let return_deadline = uptime.now().after(time_to_return);
