@@ -4,6 +4,7 @@
 //! | module | findings about |
 //! |---|---|
 //! | `nodes` | nodes that are down, paused or drained; managers |
+//! | `access` | tokens and API certificates that expire |
 //! | `versions` | nodes of different versions |
 //! | `reports` | disks, clocks, certificates, paths and ejected tasks, which only the nodes know |
 //! | `leader_clock` | a leader's clock that contradicts the state |
@@ -26,6 +27,7 @@
 //! | `host` | a host that is to become a node |
 //! | `explanation` | one service |
 
+mod access;
 mod binds;
 mod checks;
 mod explanation;
@@ -94,6 +96,7 @@ pub fn cluster_status_at(
     wall: Timestamp,
 ) -> ClusterStatus {
     let mut findings = reports::findings(state, health, wall);
+    findings.extend(access::tokens(state, wall));
     findings.extend(unanswering::findings(state, health, |_| true));
     findings.extend(checks::findings(state, health, |_| true));
     findings.extend(ports::findings(state, |_| true));

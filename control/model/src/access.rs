@@ -1,7 +1,10 @@
 //! Tokens for the API, and the lines of the audit log. `shoal-roles` has the rules.
 use crate::{RecordKind, Timestamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
+
+/// The end of a token or of the API's certificate is reported this long before.
+pub const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 86_400);
 
 /// The tokens, by their names.
 pub const TOKENS: RecordKind<Token> = RecordKind::new("access-tokens");

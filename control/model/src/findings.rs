@@ -56,6 +56,10 @@ pub enum Fault {
     ClockWrong,
     /// A certificate has expired or soon will.
     CertificateExpires,
+    /// The certificate of a node's API has expired or soon will.
+    ApiCertificateExpires,
+    /// An API token has expired or soon will.
+    TokenExpires,
     /// A node cannot apply its table of services and networks.
     DataPlaneFailed,
     /// A node's proxy for requests between services does not work.

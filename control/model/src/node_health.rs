@@ -21,6 +21,9 @@ pub struct NodeHealth {
     pub certificate_ends: Option<Timestamp>,
     /// End of the cluster's root certificate, if that is less than a month away.
     pub root_ends: Option<Timestamp>,
+    /// End of its API's certificate, if that is less than two weeks away.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_certificate_ends: Option<Timestamp>,
     /// Containers whose processes are killed for lack of memory.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub oom_kills: Vec<OomKilledContainer>,

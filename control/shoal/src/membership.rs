@@ -62,6 +62,8 @@ pub(crate) struct Host {
     pub(crate) data_root: PathBuf,
     /// A unix socket of the API, as for `--host`.
     pub(crate) api_host: String,
+    /// The API's certificate, if a socket has TLS.
+    pub(crate) api_tls: Option<Arc<shoal_api::ServerTls>>,
     /// The node's data plane, also without a cluster.
     pub(crate) plane: Arc<NodePlane>,
     /// Default address or interface to advertise.
@@ -153,10 +155,14 @@ impl Membership {
         unlock_key: Option<String>,
     ) -> Result<()> {
         let certificate = watch::Sender::new(Arc::new(certificate));
+        let api_tls = self.host.api_tls.clone();
         let config = AgentConfig {
             state_dir: self.host.state_dir.clone(),
             plane: Arc::clone(&self.host.plane),
             certificate: certificate.subscribe(),
+            api_certificate_ends: Arc::new(move || {
+                api_tls.as_ref()?.near_end(shoal_manager::clock::now())
+            }),
             managers: record.managers.clone(),
             description: NodeDescription {
                 control_addr: Some(record.advertise),
@@ -246,6 +252,10 @@ impl Membership {
 
     pub(crate) fn data_root(&self) -> &Path {
         &self.host.data_root
+    }
+
+    pub(crate) fn api_tls(&self) -> Option<&shoal_api::ServerTls> {
+        self.host.api_tls.as_deref()
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {

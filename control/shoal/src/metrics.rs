@@ -1,5 +1,6 @@
 //! Prometheus metrics at `/metrics`. Each scrape reads the sources: BPF maps, the last status of
 //! the `shoal net` process, the state of agent and manager.
+mod access;
 mod api;
 mod balancer;
 mod build;
@@ -87,6 +88,8 @@ fn text(membership: &Membership) -> String {
     });
     let of_cluster = membership.with_manager(|manager| of_manager(&registry, manager));
     let findings = Some(of_status(&Families(&registry), &membership.local_status()));
+    let api_end = block_in_place(|| membership.api_tls()?.end());
+    let api = Some(access::certificate(&Families(&registry), api_end));
     let build = Some(of_build(&Families(&registry)));
     let (traffic, now) = (membership.traffic(), Instant::now());
     let pairs = Some(of_pairs(&Families(&registry), &mut traffic.pairs.lock(), now));
@@ -96,8 +99,9 @@ fn text(membership: &Membership) -> String {
         &Families(&registry),
         &block_in_place(|| disks::read(membership.data_root())),
     ));
-    for result in
-        [gathered, used, disks, of_cluster, findings, build, pairs, spans].into_iter().flatten()
+    for result in [gathered, used, disks, of_cluster, findings, api, build, pairs, spans]
+        .into_iter()
+        .flatten()
     {
         if let Err(error) = result {
             tracing::warn!("metrics are not complete: {error:#}");

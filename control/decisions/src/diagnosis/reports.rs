@@ -42,6 +42,9 @@ pub(super) fn of_node(name: &str, health: &NodeHealth, now: Timestamp) -> Vec<Fi
     found.extend(super::oom_kills::findings(name, health));
     found.extend(super::firewall::findings(name, &health.firewall));
     found.extend(health.plain.iter().flat_map(|plain| super::plain::findings(&object, plain)));
+    found.extend(
+        health.api_certificate_ends.map(|end| super::access::api_certificate(&object, end, now)),
+    );
     if let Some(end) = health.certificate_ends {
         let (severity, what) = match now < end {
             true => (

@@ -360,6 +360,17 @@ const CASES: &[Case] = &[
         "the node's certificate expires in 2 days",
     ),
     (
+        "an API certificate near its end",
+        |s| {
+            let end = s.world.now.after(Duration::from_secs(13 * 86_400));
+            s.report("b", |health| health.api_certificate_ends = Some(end));
+        },
+        Severity::Warning,
+        Fault::ApiCertificateExpires,
+        "node host-b",
+        "the API's certificate expires in 13 days",
+    ),
+    (
         "a root certificate near its end",
         |s| {
             let end = s.world.now.after(Duration::from_secs(5 * 86_400));

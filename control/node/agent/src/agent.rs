@@ -58,7 +58,6 @@ const FAREWELL_TIMEOUT: Duration = Duration::from_secs(5);
 const FAREWELL_TIMEOUT_WITHOUT_SESSION: Duration = Duration::from_secs(1);
 
 /// Configuration of an agent.
-#[derive(Debug)]
 pub struct AgentConfig {
     /// Directory for cluster state.
     pub state_dir: PathBuf,
@@ -66,6 +65,8 @@ pub struct AgentConfig {
     pub plane: Arc<NodePlane>,
     /// The node's certificate. It is replaced at each renewal.
     pub certificate: watch::Receiver<Arc<NodeCertificate>>,
+    /// Reads [`NodeHealth::api_certificate_ends`]. It may block.
+    pub api_certificate_ends: Arc<dyn Fn() -> Option<shoal_model::Timestamp> + Send + Sync>,
     /// Control addresses of managers to try first.
     pub managers: Vec<SocketAddr>,
     /// What the node reports about itself to the managers.
@@ -190,6 +191,7 @@ impl Agent {
         let health = Arc::new(HealthMonitor::new(HealthSources {
             plane: Arc::clone(&plane),
             certificate: session_config.certificate.clone(),
+            api_certificate_ends: Arc::clone(&config.api_certificate_ends),
             runtime: context.runtime.clone(),
             directories: vec![data_root, config.state_dir.clone()],
             scraper: Arc::clone(&scraper),

@@ -63,6 +63,7 @@ const MIN_FREE_BYTES: u64 = 10 << 30;
 pub(crate) struct HealthSources {
     pub(crate) plane: Arc<Plane>,
     pub(crate) certificate: watch::Receiver<Arc<NodeCertificate>>,
+    pub(crate) api_certificate_ends: Arc<dyn Fn() -> Option<Timestamp> + Send + Sync>,
     pub(crate) runtime: shoal_containers::Runtime,
     /// Directories with Shoal's data.
     pub(crate) directories: Vec<PathBuf>,
@@ -215,6 +216,7 @@ impl HealthMonitor {
             clock_wrong_since: (clock_ahead_seconds != 0).then_some(now),
             certificate_ends: Some(validity[1]).filter(|_| now > late),
             root_ends: Some(root_end).filter(|end| now.after(ROOT_NOTICE) > *end),
+            api_certificate_ends: (self.sources.api_certificate_ends)(),
             oom_kills: crate::oom_kills(&self.sources.runtime, now),
             failing_scrapes: self.sources.scraper.failing(now),
             firewall: plane.firewall_health(),

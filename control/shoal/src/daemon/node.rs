@@ -64,6 +64,10 @@ impl Node {
         let membership = Membership::resume(Host {
             state_dir,
             api_host: sockets.api_host.clone(),
+            api_tls: sockets.listeners.iter().find_map(|listener| match listener {
+                Listener::Tls(_, tls) => Some(Arc::clone(tls)),
+                _ => None,
+            }),
             data_root: arguments.data_root.clone(),
             plane: Arc::clone(&plane),
             default_advertise: arguments.swarm_default_advertise_addr.clone(),

@@ -130,6 +130,7 @@ impl Membership {
         };
         // A host in no cluster has no agent, but may have containers.
         let alone = || NodeHealth {
+            api_certificate_ends: block_in_place(|| self.api_tls()?.near_end(now())),
             oom_kills: shoal_agent::oom_kills(&self.host.runtime, now()),
             firewall: self.host.plane.firewall_health(),
             ..NodeHealth::default()

@@ -6,6 +6,7 @@ use shoal_labels::{STANDBY, word};
 use shoal_manager::Manager;
 use shoal_model::{
     ServiceTaskCounts, State, TaskState,
+    access::TOKENS,
     backups::BackupOverview,
     floating::AddressStatus,
     protection::{PROTECTIONS, Protection},
@@ -14,7 +15,7 @@ use shoal_model::{
 use shoal_routes::CertificateStatus;
 use std::collections::BTreeMap;
 
-const NANOS_PER_SECOND: i64 = 1_000_000_000;
+pub(super) const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Result<()> {
     let (tasks, nodes, objects) = manager.store().read(|state| {
@@ -35,6 +36,10 @@ pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Resu
         (tasks, nodes, objects)
     });
     certificates(&Families(registry), manager.proxy_certificates())?;
+    super::access::tokens(
+        &Families(registry),
+        &manager.store().read(|state| TOKENS.values(state)),
+    )?;
     let protected = manager.store().read(|state| PROTECTIONS.values(state));
     standbys(&Families(registry), &shoal_standbys::statuses(manager), &protected)?;
     backups(&Families(registry), &shoal_backups::overview(manager))?;

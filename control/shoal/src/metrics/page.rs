@@ -307,6 +307,8 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     of_lookups(families, &Default::default())?;
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;
     certificates(families, Vec::new())?;
+    super::access::tokens(families, &[])?;
+    super::access::certificate(families, None)?;
     standbys(families, &[], &[])?;
     backups(families, &Default::default())?;
     addresses(families, &[])?;

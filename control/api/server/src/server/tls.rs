@@ -1,6 +1,6 @@
 //! TLS of TCP sockets. Certificates are read again when their files have changed, so that renewed
 //! ones are used for new connections without a restart.
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rustls::{
     RootCertStore, ServerConfig,
     crypto::ring,
@@ -8,6 +8,7 @@ use rustls::{
     server::WebPkiClientVerifier,
 };
 use shoal_common::spawn_blocking;
+use shoal_model::{Timestamp, access::EXPIRY_NOTICE};
 use std::{
     fmt::{self, Display},
     fs, io,
@@ -54,6 +55,8 @@ struct Current {
     versions: [Version; 3],
     /// The second one lets clients in without a certificate.
     configs: [Arc<ServerConfig>; 2],
+    /// When the certificate in use expires.
+    end: Option<Timestamp>,
 }
 
 /// The certificates that a client has presented, its own first.
@@ -65,8 +68,11 @@ impl ServerTls {
     /// # Errors
     /// If one cannot be read, or key and certificate do not belong together.
     pub fn new(files: TlsFiles) -> io::Result<ServerTls> {
-        let current =
-            Mutex::new(Current { versions: files.versions(), configs: files.read_both()? });
+        let current = Mutex::new(Current {
+            versions: files.versions(),
+            configs: files.read_both()?,
+            end: files.end(),
+        });
         Ok(ServerTls { files, current, takes_tokens: OnceLock::new() })
     }
 
@@ -80,10 +86,25 @@ impl ServerTls {
         self.takes_tokens.get_or_init(|| Box::new(is_wanted));
     }
 
-    /// The settings for a new connection. While changed files are unusable, as between the
-    /// replacement of the certificate and that of its key, the earlier settings stay.
+    /// When the certificate that a new connection gets expires. It may read the files.
+    pub fn end(&self) -> Option<Timestamp> {
+        self.refreshed().end
+    }
+
+    /// The same, if that is near enough for a warning.
+    pub fn near_end(&self, now: Timestamp) -> Option<Timestamp> {
+        self.end().filter(|end| end.since(now) <= EXPIRY_NOTICE)
+    }
+
+    /// The settings for a new connection.
     fn config(&self) -> Arc<ServerConfig> {
         let takes_tokens = self.takes_tokens.get().is_some_and(|is_wanted| is_wanted());
+        Arc::clone(&self.refreshed().configs[usize::from(takes_tokens)])
+    }
+
+    /// While changed files are unusable, as between the replacement of the certificate and that of
+    /// its key, the earlier settings stay.
+    fn refreshed(&self) -> MutexGuard<'_, Current> {
         let versions = self.files.versions();
         let mut current = self.current.lock();
         if current.versions != versions {
@@ -91,6 +112,7 @@ impl ServerTls {
                 Ok(configs) => {
                     tracing::info!("the API's TLS files have changed and were read again");
                     current.configs = configs;
+                    current.end = self.files.end();
                 }
                 Err(error) => tracing::warn!(
                     %error,
@@ -99,7 +121,7 @@ impl ServerTls {
             }
             current.versions = versions;
         }
-        Arc::clone(&current.configs[usize::from(takes_tokens)])
+        current
     }
 
     /// Completes the handshake of a new connection.
@@ -122,6 +144,12 @@ impl TlsFiles {
             let found = fs::metadata(path?).ok()?;
             Some((found.mtime(), found.mtime_nsec(), found.ino(), found.len()))
         })
+    }
+
+    fn end(&self) -> Option<Timestamp> {
+        let chain = certificates(&self.certificate).ok()?;
+        let (_, leaf) = X509Certificate::from_der(chain.first()?).ok()?;
+        Some(Timestamp(leaf.validity().not_after.timestamp().saturating_mul(1_000_000_000)))
     }
 
     fn read_both(&self) -> io::Result<[Arc<ServerConfig>; 2]> {

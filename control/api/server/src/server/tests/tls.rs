@@ -199,3 +199,17 @@ fn unusable_files_are_named() {
         assert!(error.contains(words), "{error}");
     }
 }
+
+#[tokio::test]
+async fn the_end_of_the_certificate_in_use_is_reported_two_weeks_ahead() {
+    let server = TlsServer::start(&authority()).await;
+    let tls = ServerTls::new(server.files.clone()).unwrap();
+    let day = |number: i64| shoal_model::Timestamp(number * 86_400_000_000_000);
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::default();
+    params.not_after = rcgen::date_time_ymd(1970, 1, 31);
+    fs::write(&server.files.certificate, params.self_signed(&key).unwrap().pem()).unwrap();
+    assert_eq!(tls.near_end(day(16)), None, "without its key it is not in use");
+    fs::write(&server.files.key, key.serialize_pem() + "\n").unwrap();
+    assert_eq!([15, 16].map(|today| tls.near_end(day(today))), [None, Some(day(30))]);
+}
