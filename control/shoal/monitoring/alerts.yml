@@ -11,6 +11,14 @@ groups:
           summary: "{{ $labels.instance }} does not answer Prometheus"
           description: "The daemon is down or cannot be reached. Containers and traffic continue without it."
 
+      - alert: ShoalNotDiscovered
+        expr: absent(up{job="shoal"}) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Prometheus knows no node of the cluster"
+          description: "Discovery fails, so no other alert can fire. Check the managers, the token and the API's certificate."
+
       - alert: ShoalFindings
         expr: max by (job, severity) (shoal_findings{severity!="notice"}) > 0
         for: 2m

@@ -25,6 +25,14 @@ tests:
             exp_annotations:
               summary: "a does not answer Prometheus"
               description: "The daemon is down or cannot be reached. Containers and traffic continue without it."
+      - { alertname: ShoalNotDiscovered, eval_time: 10m, exp_alerts: [] }
+      - alertname: ShoalNotDiscovered
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: shoal }
+            exp_annotations:
+              summary: "Prometheus knows no node of the cluster"
+              description: "Discovery fails, so no other alert can fire. Check the managers, the token and the API's certificate."
       - { alertname: ShoalFindings, eval_time: 2m, exp_alerts: [] }
       - alertname: ShoalFindings
         eval_time: 4m
