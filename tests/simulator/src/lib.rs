@@ -9,6 +9,7 @@
 //! step.
 mod campaign;
 mod client;
+mod clocks;
 mod config;
 mod event;
 mod failover;

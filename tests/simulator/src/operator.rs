@@ -3,6 +3,7 @@
 //! The cores decide everything: placement, claims, pairs, labels, and the copy to recover from or to
 //! prune. The content of a copy is the set of its writes, so the checks know what a deletion loses.
 mod checks;
+mod clocks;
 mod commands;
 mod hosts;
 mod leader;

@@ -1,8 +1,10 @@
 //! A simulation that a test leads: it has traffic, and no users or faults but those that the test asks for.
 use crate::{
     EARLIER,
-    config::{Config, RuntimeConfig},
+    clocks::{DAY, WrongClocks},
+    config::{Certificates, Config, RuntimeConfig},
     manager::Operation,
+    rng::Rng,
     time::{SEC, ns},
     traffic::{Load, Served},
     world::World,
@@ -25,7 +27,20 @@ pub struct Script {
 impl Script {
     /// A cluster whose network, disks and clocks depend on the seed.
     pub fn new(seed: u64) -> Script {
-        let config = Config {
+        Script::start(seed, World::with(Script::config(seed), seed, false))
+    }
+
+    /// A cluster with certificates, whose clocks the test may move.
+    pub fn with_wrong_clocks(seed: u64, managers: usize) -> Script {
+        let certificates = Some(Certificates { lifetime: 90 * DAY, rng: Rng::new(seed) });
+        let config = Config { managers, certificates, skew: 0, ..Script::config(seed) };
+        let mut world = World::with(config, seed, false);
+        world.wrong_clocks = Some(WrongClocks::default());
+        Script::start(seed, world)
+    }
+
+    fn config(seed: u64) -> Config {
+        Config {
             managers: 3,
             hosts: 4,
             clients: 1,
@@ -42,8 +57,10 @@ impl Script {
                 plane_fails: 0,
             },
             ..Config::of(seed | EARLIER)
-        };
-        let mut world = World::with(config, seed, false);
+        }
+    }
+
+    fn start(seed: u64, mut world: World) -> Script {
         world.begin_cluster();
         world.begin_traffic();
         let mut script = Script { seed, world };
@@ -103,6 +120,25 @@ impl Script {
         self.run_until(REQUEST_TIME, |script| leader(script).is_some());
         let m = leader(self).expect("a majority elects a leader");
         self.world.crash_for(m, ns(away));
+    }
+
+    /// Sets some clocks wrong by hours or years.
+    pub fn move_clocks(&mut self) {
+        self.world.move_clocks();
+    }
+
+    /// Sets all clocks right.
+    pub fn correct_clocks(&mut self) {
+        self.world.correct_clocks();
+    }
+
+    /// Whether each host has a session, and a certificate that is valid by its clock.
+    pub fn are_all_connected(&self) -> bool {
+        let world = &self.world;
+        (0..world.config.hosts).all(|host| {
+            world.agents[host].session().is_some()
+                && world.tls(host).is_some_and(|tls| tls.certificate.is_in_time(world.wall(host)))
+        })
     }
 
     /// Lets time pass.

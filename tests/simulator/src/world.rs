@@ -1,6 +1,7 @@
 //! The simulated world: hosts, network, and the event loop.
 use crate::{
     client::Client,
+    clocks::WrongClocks,
     config::Config,
     event::{Event, Heap},
     faults::Faults,
@@ -41,6 +42,8 @@ pub(crate) struct World {
     pub(crate) faults: Faults,
     /// Certificates, if the seed has them.
     pub(crate) identities: Option<Identities>,
+    /// Set if an operator moves the clocks.
+    pub(crate) wrong_clocks: Option<WrongClocks>,
     /// Traffic, if a script leads the simulation.
     pub(crate) requests: Option<Requests>,
     pub(crate) volumes: Volumes,
@@ -109,6 +112,7 @@ impl World {
             stats: Stats::default(),
             trace: Trace::new(print),
             identities: Identities::of(&config, &skews),
+            wrong_clocks: None,
             requests: None,
             volumes: Volumes::default(),
             serial: 0,

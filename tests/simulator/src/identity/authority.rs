@@ -119,7 +119,7 @@ impl World {
     /// A manager receives a node's request for a certificate, and asks the leader.
     pub(crate) fn handle_certificate_request(&mut self, host: usize, boot: u32, m: usize) {
         let refused = Issued(None);
-        if !self.hosts[m].up || !self.can_connect(host, m) {
+        if !self.hosts[m].up || !self.can_renew(host, m) {
             return self.answer_issue(m, host, boot, refused);
         }
         let leader = if self.serves(m) { Some(m) } else { self.peers[m].leader };
@@ -130,7 +130,7 @@ impl World {
         let tls = asked.and_then(|leader| {
             let state = &self.peers[leader].state;
             let role = state.nodes.get(&node)?.role;
-            self.sign(leader, &node, role)
+            Some(self.as_successor(host, self.sign(leader, &node, role)?, self.wall(leader)))
         });
         if tls.is_some() {
             self.stats.add(Count::CertificatesIssued);

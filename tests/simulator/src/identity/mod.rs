@@ -7,6 +7,7 @@
 //! `control/wire/identity`, of `ca/certificates.rs`, `ca/membership.rs` and `leader/rotation.rs` in
 //! `control/manager/leader`, and of `control/shoal/src/role.rs` is copied.
 mod authority;
+mod clocks;
 mod renewal;
 mod rotation;
 
@@ -194,7 +195,7 @@ impl World {
     }
 
     fn believes(&self, host: usize, own: &Tls, other: &Tls) -> bool {
-        other.certificate.chains_to(&own.trust) && other.certificate.is_in_time(self.wall(host))
+        other.certificate.chains_to(&own.trust) && self.wall(host) <= other.certificate.end
     }
 
     /// Whether the manager on host `m` accepts a client's certificate.

@@ -12,6 +12,8 @@ use shoal_model::{Role, Timestamp};
 /// is isolated for hours.
 pub(super) const FIRST_PAUSE: Ns = SEC;
 const LAST_PAUSE: Ns = 30 * SEC;
+/// Time until a node notices that its clock was set.
+const CLOCK_CHECK: Ns = 5 * SEC;
 /// Timeout of a certificate request (`control/node/agent/src/join.rs`).
 const CERTIFICATE_TIMEOUT: Ns = 20 * SEC;
 
@@ -42,16 +44,19 @@ impl World {
     /// Sets the timer for the renewal by the host's clock. Call it after a change of either.
     pub(crate) fn arm(&mut self, host: usize) {
         let (now, boot) = (self.wall(host), self.hosts[host].boot);
+        let is_misdated = self.is_misdated(host);
         let Some(node_identity) = self.node_identity(host).filter(|k| k.tls.is_some()) else {
             return;
         };
         node_identity.timer += 1;
         let (timer, left) = (node_identity.timer, node_identity.renewal.since(now));
-        self.after(crate::time::ns(left), Event::Renew { host, boot, timer });
+        let left = if is_misdated { CLOCK_CHECK } else { crate::time::ns(left) };
+        self.after(left, Event::Renew { host, boot, timer });
     }
 
     pub(crate) fn renewal_due(&mut self, host: usize, timer: u64) {
         let now = self.wall(host);
+        let is_misdated = self.is_misdated(host);
         let Some(node_identity) = self.node_identity(host).filter(|k| k.timer == timer) else {
             return;
         };
@@ -60,10 +65,13 @@ impl World {
             node_identity.asking = false;
             return self.ask_later(host);
         }
-        if now < node_identity.renewal {
+        if now < node_identity.renewal && !is_misdated {
             return self.arm(host);
         }
-        self.ask_for_certificate(host);
+        match self.self_signed(host) {
+            Some(tls) => self.put_in_force(host, tls),
+            None => self.ask_for_certificate(host),
+        }
     }
 
     fn ask_for_certificate(&mut self, host: usize) {

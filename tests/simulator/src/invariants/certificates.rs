@@ -179,6 +179,9 @@ impl World {
         if tls.certificate.is_in_time(now) {
             return self.certificate_ends(host); // the clock was set back since
         }
+        if self.wrong_clocks.is_some() {
+            return; // a jump leaves no time to renew
+        }
         let session = self.agents[host].session();
         let since = session.filter(|c| self.flows(*c)).and_then(|c| self.conns.get(&c));
         if let Some(since) = since.and_then(|c| c.began)

@@ -111,7 +111,7 @@ impl World {
     ) {
         let txn = Txn {
             id: self.next_serial(),
-            now: self.wall(m),
+            now: self.state_time(m),
             author,
             read: self.peers[m].state.version,
             changes,

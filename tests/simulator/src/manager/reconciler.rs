@@ -91,14 +91,15 @@ impl World {
                 }
                 round = Round { number: round.number + 1, quiet: true, ..Round::default() };
             }
-            let now = self.wall(m);
+            let now = self.state_time(m);
+            let wall = self.wall(m);
             let mut rng = self.rng.fork();
             let mut new_id = || format!("{:016x}", rng.next());
             let state = &self.peers[m].state;
             let Some(leadership) = &mut self.leaderships[m] else { return };
             let cores = &mut leadership.reconciler;
             let changes = match round.core {
-                0 => cores.orchestrator.orchestrate(state, now, &mut new_id),
+                0 => cores.orchestrator.orchestrate_at(state, now, wall, &mut new_id),
                 1 => cores.allocator.allocate(state, now),
                 _ => cores.scheduler.schedule(state, now),
             };
@@ -116,7 +117,7 @@ impl World {
             }
         }
         if round.quiet {
-            let now = self.wall(m);
+            let now = self.state_time(m);
             self.checks.at_rest(&self.peers[m].state, now);
         }
         let Some(leadership) = &mut self.leaderships[m] else { return };
@@ -171,7 +172,7 @@ impl World {
     }
 
     fn sleep(&mut self, m: usize) {
-        let now = self.wall(m);
+        let now = self.state_time(m);
         let release = next_release(&self.peers[m].state);
         let Some(leadership) = &mut self.leaderships[m] else { return };
         let due = leadership.reconciler.orchestrator.next_due(now).into_iter().chain(release).min();

@@ -98,11 +98,12 @@ impl Site {
         let all = self.repository.iter().map(|saved| &saved.snapshot);
         let snapshots = Vec::from_iter(all.filter(|it| is_named(&it.series, volume)).cloned());
         copies::add_snapshots(&self.state, &mut list, Some(&snapshots));
+        copies::allow_for_wrong_clocks(&mut list, self.now);
         list
     }
 
     fn back_up(&mut self) -> Option<()> {
-        let time = self.moment();
+        let set = self.next_set();
         self.saved_state = Some(self.state.clone());
         for series in backups::series(&self.state, &backups::settings(&self.state)?) {
             let Some(node) = &series.node else { continue };
@@ -112,10 +113,10 @@ impl Site {
                 id: format!("{:08}", self.repository.len()),
                 series: series.name,
                 cluster: self.state.cluster.as_ref()?.id.clone(),
-                time,
-                ..Snapshot::default()
+                ..set
             };
             self.repository.push(Saved { snapshot, writes });
+            self.check_newest_snapshot();
         }
         Some(())
     }

@@ -1,5 +1,6 @@
 //! Simulated clusters, from seeds and from scripts.
 
+mod clocks;
 mod replay;
 mod scaling;
 mod seeded_bugs;
