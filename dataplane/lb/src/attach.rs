@@ -61,6 +61,10 @@ pub(crate) const TO_LINK: &str = "to_link";
 pub(crate) const FROM_NODE: &str = "from_node";
 /// Program on the device for plain packets, while the node is in a trusted subnet.
 pub(crate) const FROM_PLAIN: &str = "from_plain";
+/// Program on the overlay device and on containers' veths, for their outgoing packets.
+const TO_CLUSTER: &str = "to_cluster";
+/// Program beside [`FROM_NODE`], for outgoing packets.
+const TO_NODE: &str = "to_node";
 
 /// Start of the name of a pinned link.
 const LINK: &str = "link-";
@@ -69,7 +73,7 @@ const FILTER: &str = "filter-";
 
 /// Programs on interfaces. The order must not change: a filter's handle contains the program's
 /// index in this list.
-pub(crate) const AT_INTERFACES: [&str; 8] = [
+pub(crate) const AT_INTERFACES: [&str; 10] = [
     FROM_CONTAINER,
     FROM_OVERLAY,
     FROM_UPLINK,
@@ -78,11 +82,23 @@ pub(crate) const AT_INTERFACES: [&str; 8] = [
     FROM_HOST,
     TO_LINK,
     FROM_PLAIN,
+    TO_CLUSTER,
+    TO_NODE,
 ];
+
+/// The program that keeps the host's users from sending in the other direction. The two are attached
+/// and detached together.
+fn guard_of(program: &str) -> Option<&'static str> {
+    match program {
+        FROM_CONTAINER | FROM_OVERLAY => Some(TO_CLUSTER),
+        FROM_NODE => Some(TO_NODE),
+        _ => None,
+    }
+}
 
 /// Whether a program gets the incoming or the outgoing packets of its interface.
 pub(crate) fn direction(program: &str) -> TcAttachType {
-    if program == FROM_HOST || program == TO_LINK {
+    if matches!(program, FROM_HOST | TO_LINK | TO_CLUSTER | TO_NODE) {
         TcAttachType::Egress
     } else {
         TcAttachType::Ingress
@@ -235,8 +251,41 @@ pub(crate) fn at_cgroup(
     Ok(())
 }
 
-/// Attaches a program to an interface. If there is a link or filter already, replaces its program.
+/// Attaches a program and its guard to an interface. If there is a link or filter already, replaces
+/// its program.
 pub(crate) fn at_interface(
+    programs: &mut Programs,
+    dir: &Path,
+    hook: Hook,
+    name: &'static str,
+    ifname: &str,
+) -> Result<(), LbError> {
+    by_hook(programs, dir, hook, name, ifname)?;
+    let Some(guard) = guard_of(name) else { return Ok(()) };
+    // A link would delay each container's start and removal by an RCU grace period. A filter does not.
+    if name == FROM_CONTAINER && hook == Hook::Tcx {
+        match by_hook(programs, dir, Hook::Clsact, guard, ifname) {
+            Ok(()) => return Ok(()),
+            Err(error) => tracing::debug!(ifname, ?error, "cannot add a filter, using a link"),
+        }
+    }
+    by_hook(programs, dir, hook, guard, ifname)
+}
+
+/// Guards the veths of containers that a version without guards has attached.
+pub(crate) fn add_missing_guards(
+    programs: &mut Programs,
+    dir: &Path,
+    hook: Hook,
+) -> Result<(), LbError> {
+    let guarded = interfaces(dir, TO_CLUSTER)?;
+    for ifname in interfaces(dir, FROM_CONTAINER)?.iter().filter(|name| !guarded.contains(name)) {
+        at_interface(programs, dir, hook, FROM_CONTAINER, ifname)?;
+    }
+    Ok(())
+}
+
+fn by_hook(
     programs: &mut Programs,
     dir: &Path,
     hook: Hook,
@@ -274,7 +323,9 @@ fn by_link(
     let failed = failed(name, format!("network interface {ifname}"));
     let program = classifier(programs, name)?;
     // Last in order: other programs on the interface, such as a firewall, see packets first.
-    let options = TcAttachOptions::TcxOrder(LinkOrder::default());
+    // The guard must come before the lane's program, which sends packets away.
+    let order = if name == TO_CLUSTER { LinkOrder::first() } else { LinkOrder::default() };
+    let options = TcAttachOptions::TcxOrder(order);
     let attached = program
         .attach_with_options(ifname, direction(name), options)
         .and_then(|link| Ok(FdLink::try_from(program.take_link(link)?)));
@@ -289,6 +340,9 @@ fn by_link(
 
 /// Detaches a program from an interface. Succeeds if nothing is attached.
 pub(crate) fn detach(dir: &Path, name: &'static str, ifname: &str) -> Result<(), LbError> {
+    if let Some(guard) = guard_of(name) {
+        detach(dir, guard, ifname)?;
+    }
     let record = dir.join(pin_name(FILTER, name, ifname));
     if record.exists() {
         filter::remove(name, ifname, &record)?;

@@ -154,6 +154,7 @@ impl Lb {
         attach::at_cgroup(&mut programs, &dir, &config.cgroup, &cgroup)?;
         attach::adopt_attachments(&mut programs, &dir)?;
         catch_up(&replaced)?;
+        attach::add_missing_guards(&mut programs, &dir, hook)?;
         let mut pending = BTreeSet::new();
         for other in &former {
             // An interface takes only one XDP program. Until the new one is attached, packets take

@@ -100,7 +100,7 @@ pub use xdp::XdpUplink;
 
 pub use shoal_maps::{
     Address, AnswerKey, BackendStats, DROP_REASONS, EgressPolicy, Ejection, EventHook,
-    EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS, MAX_HOST_PORTS, MAX_HTTP_PORTS,
-    MAX_WATCHED_NAMES, OUTSIDE, SeenKey, SeenKind, TcpSide, TcpStats, Traffic, Watch,
+    EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS, INTERNAL, MAX_HOST_PORTS, MAX_HTTP_PORTS,
+    MAX_WATCHED_NAMES, SeenKey, SeenKind, TcpSide, TcpStats, Traffic, Watch,
     firewall as firewall_tags, id, plain as plain_packets,
 };

@@ -14,8 +14,8 @@ pub const MAX_SOURCES: u32 = 16_384;
 /// In place of an interface in a [`source_key`]: destinations of the host's IPsec policies. The value is
 /// no address for those that it encrypts, and any address for exceptions within them.
 pub const IPSEC: u32 = 0;
-/// The network in map `CALLERS` to which containers are attached whose packets may leave the cluster.
-pub const OUTSIDE: &str = "outside";
+/// The network in map `CALLERS` to which containers are attached whose packets may not leave the cluster.
+pub const INTERNAL: &str = "internal";
 /// Flag in [`Masquerade::flags`]: containers do not reach link-local addresses.
 pub const NO_LINK_LOCAL: u32 = 1;
 /// Flag in [`Masquerade::flags`]: the host's firewall decides about connections to published ports.

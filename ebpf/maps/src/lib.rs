@@ -63,9 +63,9 @@ pub use destinations::{
 pub use drop::{DROP_REASONS, DropReason, MAX_DROP_REASONS};
 pub use egress::{
     ASK_FIREWALL, ASK_FIREWALL_EGRESS, EgressInterface, EgressInterfaceKey, GATEWAY, HAS_IPSEC,
-    HOST_ROUTE, HOST_TASK, HOST_VETH_MACS, IPSEC, LOCAL_ROUTE, LOOPBACK_IFINDEX,
-    MAX_EGRESS_INTERFACES, MAX_ROUTES, MAX_SOURCES, Masquerade, NO_LINK_LOCAL, OUTBOUND, OUTSIDE,
-    PROXY, ROUTED, is_masqueraded_by_address, source_key, stub_bit, stub_index, subnet_id,
+    HOST_ROUTE, HOST_TASK, HOST_VETH_MACS, INTERNAL, IPSEC, LOCAL_ROUTE, LOOPBACK_IFINDEX,
+    MAX_EGRESS_INTERFACES, MAX_ROUTES, MAX_SOURCES, Masquerade, NO_LINK_LOCAL, OUTBOUND, PROXY,
+    ROUTED, is_masqueraded_by_address, source_key, stub_bit, stub_index, subnet_id,
 };
 pub use event::{
     EVENT_BURST, EVENT_COST, EVENT_HEADERS, EVENTS_BYTES, EventAllowance, EventHeader, EventHook,

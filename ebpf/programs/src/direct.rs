@@ -6,18 +6,19 @@
 //!
 //! The program is attached to the uplink only while there is such a service, after `from_uplink`.
 use aya_ebpf::{
+    helpers::generated::bpf_sk_fullsock,
     macros::map,
     maps::{Array, HashMap},
     programs::TcContext,
 };
-use shoal_maps::{Address, MAX_DIRECT_NODES, XDP_PORT_WORDS, xdp_port_bit};
+use shoal_maps::{Address, DropReason, MAX_DIRECT_NODES, XDP_PORT_WORDS, xdp_port_bit};
 
 use crate::{
     Refusal,
     geneve::{self, Inner},
     maps::{NODE_ADDRESSES, SPARSE},
     overlay,
-    packet::Packet,
+    packet::{Packet, UDP},
 };
 
 /// Addresses of the cluster's nodes on their uplinks.
@@ -49,6 +50,39 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
         return Err(Refusal::Pass);
     }
     overlay::to_task(&mut packet, &Address::NONE, vni)
+}
+
+/// Program `to_node`: drops what [`handle`] would accept on another node. The XDP program's packets
+/// do not come here, so a user of the host or a masqueraded container has made it.
+#[inline(always)]
+pub(crate) fn check_outgoing(ctx: &TcContext) -> Result<i32, Refusal> {
+    let mut packet = Packet::unread(ctx);
+    if packet.read_ethernet().is_err()
+        || !geneve::is_geneve(&packet)
+        || DIRECT_NODES.get_ptr(&packet.destination).is_none()
+    {
+        return Err(Refusal::Pass);
+    }
+    // Other tunnels, such as OVN's, carry Ethernet frames.
+    if geneve::inner(&packet).is_ok() || is_batch_of_datagrams(&packet) {
+        return Err(DropReason::SpoofedSource.into());
+    }
+    Err(Refusal::Pass)
+}
+
+/// With `UDP_SEGMENT`, the first datagram says nothing about the others.
+#[inline(always)]
+fn is_batch_of_datagrams(packet: &Packet<'_>) -> bool {
+    let skb = packet.skb();
+    // SAFETY: the context is valid for the run of the program, and each pointer is checked.
+    unsafe {
+        let socket = (&raw const (*skb).__bindgen_anon_2.sk).read_volatile();
+        if (*skb).gso_size == 0 || socket.is_null() {
+            return false;
+        }
+        let socket = bpf_sk_fullsock(socket);
+        !socket.is_null() && (*socket).protocol == u32::from(UDP)
+    }
 }
 
 #[inline(always)]

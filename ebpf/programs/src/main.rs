@@ -10,7 +10,8 @@
 //! | tcx ingress, the host's other interfaces | `from_link` | [`egress`] |
 //! | tcx egress, uplinks and other interfaces | `to_link` | [`to_link`] |
 //! | tcx egress, loopback device | `from_host` | [`host`] |
-//! | tcx ingress, uplinks, for transport `direct` | `from_node` | [`direct`] |
+//! | egress, `shoal0` and host side of each veth | `to_cluster` | [`host_users`] |
+//! | tcx, uplinks, for transport `direct` | `from_node`, `to_node` | [`direct`] |
 //! | tcx ingress, `shoal-plain`; tail calls within trusted subnets | `from_plain`, `to_plain` | [`plain`] |
 //! | tail calls | `service`, `no_endpoint`, `answer`, `icmp_*` | [`container`], [`no_endpoint`], [`tail_calls`], [`errors`] |
 //! | tail calls for frames that are switched or flooded | `segment`, `flood`, `group` | [`mod@segment`], [`mod@flood`] |
@@ -47,6 +48,7 @@ mod fragments;
 mod geneve;
 mod health;
 mod host;
+mod host_users;
 mod icmp;
 mod load;
 mod maps;
@@ -224,6 +226,18 @@ pub fn from_uplink(ctx: TcContext) -> i32 {
 #[classifier]
 pub fn from_node(ctx: TcContext) -> i32 {
     verdict(&ctx, EventHook::Uplink, direct::handle(&ctx))
+}
+
+/// Packets that another node could take for those of transport `direct`.
+#[classifier]
+pub fn to_node(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Uplink, direct::check_outgoing(&ctx))
+}
+
+/// Packets into the tunnel or into a container's veth.
+#[classifier]
+pub fn to_cluster(ctx: TcContext) -> i32 {
+    host_users::handle(&ctx)
 }
 
 /// Packets for other nodes, while this one is in a trusted subnet.

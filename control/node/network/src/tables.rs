@@ -175,8 +175,8 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
     };
     let holders = holders::Holders::of(table, &node.node_id, local);
     for (task, endpoint) in local {
-        if !outbound(table, &endpoint.networks).is_empty() {
-            let (netns_cookie, network) = (endpoint.netns_cookie, shoal_lb::OUTSIDE.to_owned());
+        if !endpoint.networks.is_empty() && outbound(table, &endpoint.networks).is_empty() {
+            let (netns_cookie, network) = (endpoint.netns_cookie, shoal_lb::INTERNAL.to_owned());
             lb.callers.push(Caller { netns_cookie, network, task: task.clone() });
         }
         for at in &endpoint.networks {

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::Contents;
 use shoal_maps::{
-    Address, Backend, CallerKey, DropReason, OUTSIDE, SocketVip, UdpForward, UdpForwardKey,
+    Address, Backend, CallerKey, DropReason, INTERNAL, SocketVip, UdpForward, UdpForwardKey,
     UdpReverse, UdpReverseKey, Vip, id,
 };
 
@@ -111,7 +111,7 @@ impl<'a> Run<'a> {
         }
         self.release_connection(socket);
         let Some(vip) = self.vip(call) else { return self.check_connect(socket, call) };
-        if self.goes_outside(socket, vip) {
+        if self.keeps_address(socket, vip) {
             return Ok(call.address);
         }
         let backend = match self.serve(socket, call, vip, socket.protocol) {
@@ -152,7 +152,7 @@ impl<'a> Run<'a> {
                 self.step(format!("this socket keeps {task}"));
                 known.backend
             }
-            None if self.goes_outside(socket, vip) => return Ok(call.address),
+            None if self.keeps_address(socket, vip) => return Ok(call.address),
             None => {
                 let backend = self.serve(socket, call, vip, UDP)?;
                 let forward = UdpForward { backend: backend.address, task: backend.task };
@@ -233,17 +233,17 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether the caller is not on the VIP's network, and may reach a machine outside with its address.
-    fn goes_outside(&mut self, socket: &Socket, vip: &Vip) -> bool {
+    /// Whether the caller is not on the VIP's network, and its packets may still lead somewhere.
+    fn keeps_address(&mut self, socket: &Socket, vip: &Vip) -> bool {
         let netns_cookie = socket.netns_cookie;
         let is_on =
             |network| self.contents.callers.contains_key(&CallerKey { netns_cookie, network });
-        let goes_outside = !is_on(vip.network) && is_on(id(OUTSIDE));
-        if goes_outside {
+        let keeps_address = !is_on(vip.network) && !is_on(id(INTERNAL));
+        if keeps_address {
             let network = self.context.names.of_network(vip.network);
             self.step(format!("the caller is not attached to {network}: the address stays"));
         }
-        goes_outside
+        keeps_address
     }
 
     /// Chooses a backend of a VIP for the caller.

@@ -300,6 +300,14 @@ fn serve(address: IpAddr, port: u16, name: &'static str) -> TcpListener {
     listener
 }
 
+/// Makes the test's namespace a container that cannot leave the cluster.
+fn with_internal_caller(mut table: LbTable) -> LbTable {
+    let netns = NetNs::open(Path::new("/proc/thread-self/ns/net")).unwrap();
+    let network = shoal_lb::INTERNAL.into();
+    table.callers.push(Caller { netns_cookie: netns.cookie().unwrap(), network, task: "c".into() });
+    table
+}
+
 #[test]
 fn an_attached_process_reaches_backends_through_the_vip_also_while_no_daemon_runs() {
     bench("connect", |bench| {
@@ -312,7 +320,7 @@ fn an_attached_process_reaches_backends_through_the_vip_also_while_no_daemon_run
         let ask = "exec 3<>/dev/tcp/10.0.1.2/4080 && cat <&3";
 
         let mut lb = bench.open();
-        lb.apply(&web(&[11, 12], &[])).unwrap();
+        lb.apply(&with_internal_caller(web(&[11, 12], &[]))).unwrap();
         let refused = shell(bench, ask);
         assert!(!refused.status.success());
         let message = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -591,7 +599,7 @@ fn programs_are_attached_again_to_a_recreated_control_group() {
             rustix::fs::fstat(&group).unwrap().st_ino
         );
         let mut lb = bench.open();
-        lb.apply(&web(&[], &[])).unwrap();
+        lb.apply(&with_internal_caller(web(&[], &[]))).unwrap();
         let message = shell(bench, "exec 3<>/dev/tcp/10.0.1.2/80");
         let message = String::from_utf8_lossy(&message.stderr).into_owned();
         assert!(message.contains("No route to host"), "the hook answers: {message}");

@@ -5,6 +5,7 @@
 mod bench;
 mod containers;
 mod flows;
+mod host_users;
 mod kernel;
 mod leaving;
 mod model;

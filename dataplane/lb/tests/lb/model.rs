@@ -48,7 +48,10 @@ fn node_with(web: &[(&str, u8)]) -> (Contents, Names) {
         .into_iter()
         .chain(of_web)
         .collect(),
-        callers: vec![Caller { netns_cookie: 77, task: "c1".into(), network: "a".into() }],
+        callers: vec![
+            Caller { netns_cookie: 77, task: "c1".into(), network: "a".into() },
+            Caller { netns_cookie: 78, task: "c2".into(), network: shoal_lb::INTERNAL.into() },
+        ],
         vips: vec![VipEntry {
             service: "web".into(),
             network: "a".into(),
@@ -227,6 +230,7 @@ fn a_call_to_a_vip_is_explained_and_a_refused_one_names_its_error() {
     let answer = connect(77);
     assert_eq!(answer.result.map(IpAddr::from), Ok([10, 0, 1, 5].into()));
     assert_eq!(answer.steps.last().unwrap(), "the socket goes to 10.0.1.5 port 80");
+    assert_eq!(connect(79).result.map(IpAddr::from), Ok([10, 0, 1, 2].into()));
     let answer = connect(78);
     assert_eq!(
         answer.steps,

@@ -138,6 +138,7 @@ fn unanswered(f: Family, cgroup: &mut Cgroup) {
 }
 
 fn refused(f: Family, cgroup: &mut Cgroup) {
+    cgroup.tables.caller(cgroup.cookie, shoal_maps::id(shoal_maps::INTERNAL));
     let vip = service(&mut cgroup.tables, f, 0, 11);
     cgroup.tables.listen();
     assert!(TcpStream::connect(vip).is_err());

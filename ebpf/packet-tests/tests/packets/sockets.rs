@@ -114,6 +114,7 @@ fn mapped(address: SocketAddr) -> SocketAddr {
 in_a_cgroup! {
     fn a_cached_key_counts_only_with_its_own_caller(f, cgroup) {
         let vip = service(cgroup, f, 1, 80);
+        cgroup.tables.caller(cgroup.cookie, shoal_maps::id(shoal_maps::INTERNAL));
         let key = CallerKey { netns_cookie: cgroup.cookie, network: APP };
         cgroup.tables.hash::<CallerKey, Caller>("CALLERS").remove(&key).unwrap();
         let (own, other) = (Caller { task: 1, service: 2 }, Caller { task: 1, service: 3 });
@@ -140,7 +141,15 @@ in_a_cgroup! {
         assert_eq!(stream.peer_addr().unwrap(), direct);
         assert_eq!(stats(cgroup, 11), BackendStats::default());
     }
-    fn a_caller_not_attached_to_the_network_finds_the_host_unreachable(f, cgroup) {
+    fn a_call_from_an_unknown_namespace_keeps_its_address(f, cgroup) {
+        service(cgroup, f, 2, 80);
+        let own = SocketAddr::from((f.app(12), 80));
+        cgroup.tables.vip(own.ip(), WEB, 2, &[(f.app(11), 11)]);
+        assert_eq!(number(&mut TcpStream::connect(own).expect("connected")), 12);
+        udp(f).send_to(b"?", own).expect("sent");
+    }
+    fn an_internal_caller_not_attached_to_the_network_finds_the_host_unreachable(f, cgroup) {
+        cgroup.tables.caller(cgroup.cookie, shoal_maps::id(shoal_maps::INTERNAL));
         let vip = service(cgroup, f, 1, 80);
         cgroup.tables.vip(f.app(100), WEB, 2, &[(f.app(11), 11)]);
         let error = TcpStream::connect(vip).unwrap_err();
@@ -342,6 +351,7 @@ in_a_cgroup! {
 #[test]
 fn without_set_retval_calls_are_still_refused() {
     Cgroup::run_without_set_retval("without_set_retval_calls_are_still_refused", |cgroup| {
+        cgroup.tables.caller(cgroup.cookie, shoal_maps::id(shoal_maps::INTERNAL));
         let f = Family::V4;
         let vip = service(cgroup, f, 1, 80);
         assert_eq!(number(&mut TcpStream::connect(vip).expect("connected")), 11);

@@ -60,7 +60,7 @@ pub(crate) fn handle(ctx: &SockAddrContext, family: Family) -> i32 {
         {
             return ALLOW;
         }
-        Err(why) if sockets::goes_outside(ctx, why) => return ALLOW,
+        Err(why) if sockets::keeps_address(ctx, why) => return ALLOW,
         Err(why) => {
             events::refused(ctx, &address, protocol as u8, why);
             return refuse(why);

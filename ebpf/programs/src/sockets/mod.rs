@@ -104,11 +104,12 @@ pub(crate) fn backend(
 }
 
 /// Whether a refused call goes on unchanged. A machine outside may have the address of a VIP whose
-/// network the caller is not on.
+/// network the caller is not on. Or the caller is in a namespace within a container, and the packet
+/// programs treat its packets as that container's.
 #[inline(always)]
-pub(crate) fn goes_outside(ctx: &SockAddrContext, why: Unreachable) -> bool {
+pub(crate) fn keeps_address(ctx: &SockAddrContext, why: Unreachable) -> bool {
     matches!(why, Unreachable::NotAttached)
-        && caller(ctx, const { shoal_maps::id(shoal_maps::OUTSIDE) }).is_some()
+        && caller(ctx, const { shoal_maps::id(shoal_maps::INTERNAL) }).is_none()
 }
 
 /// Checks whether the policy of a task's service allows a connection straight to the task's

@@ -31,7 +31,7 @@ pub(crate) fn send(ctx: &SockAddrContext, family: Family) -> i32 {
                 events::connected(ctx, &address, UDP, backend.task);
                 forward
             }
-            Err(why) if sockets::goes_outside(ctx, why) => return ALLOW,
+            Err(why) if sockets::keeps_address(ctx, why) => return ALLOW,
             Err(why) => {
                 events::refused(ctx, &address, UDP, why);
                 return refuse(why);

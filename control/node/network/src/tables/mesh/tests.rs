@@ -52,7 +52,7 @@ fn a_task_shares_the_ingress_network_with_its_own_service_alone() {
         let (web, shop) = (of_task(11), of_task(21));
         assert_ne!(web, shop);
         assert_eq!([of_vip(10), of_task(12), of_vip(20), of_task(22)], [web, web, shop, shop]);
-        let callers = maps.callers.keys().filter(|k| k.network != shoal_lb::id(shoal_lb::OUTSIDE));
+        let callers = maps.callers.keys().filter(|k| k.network != shoal_lb::id(shoal_lb::INTERNAL));
         let callers: Vec<_> = callers.map(|k| (k.netns_cookie, k.network)).collect();
         assert!(
             callers.len() == 2 && callers.contains(&(10, web)) && callers.contains(&(20, shop))
