@@ -1,6 +1,8 @@
 //! Closes sockets from outside, through the kernel's socket diagnosis (sock_diag(7)). The next call
 //! of a process then fails at once. Otherwise the process would wait until TCP gives up, a quarter
 //! of an hour later. The same interface tells what connections a namespace has.
+mod mptcp;
+
 use crate::LinksError;
 use netlink_packet_core::{
     NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload,
@@ -44,7 +46,8 @@ pub struct Connected {
 /// Destroys the connected TCP and UDP sockets of the calling thread's network namespace that
 /// `unwanted` selects. Their next call returns `ECONNABORTED`, after the data received before. TCP
 /// sockets whose peer has sent FIN are skipped. Returns the number of destroyed sockets. Takes
-/// about a microsecond for each socket of the namespace.
+/// about a microsecond for each socket of the namespace. An MPTCP connection ends with all its
+/// subflows, and with another error.
 ///
 /// # Errors
 /// [`LinksError::NoDestroy`] when the kernel does not support it; otherwise when it refuses, as
@@ -58,8 +61,8 @@ pub fn destroy_sockets(mut unwanted: impl FnMut(&Connected) -> bool) -> Result<u
             // The list is read completely before the first socket is destroyed, because it arrives
             // in several answers.
             let mut found = Vec::new();
-            list(&socket, family, transport, ExtensionFlags::empty(), |listed| {
-                let id = listed.header.socket_id;
+            list(&socket, family, transport, ExtensionFlags::INFO, |listed| {
+                let id = &listed.header.socket_id;
                 let end = |ip: IpAddr, port| SocketAddr::new(ip.to_canonical(), port);
                 let connected = Connected {
                     transport,
@@ -67,11 +70,16 @@ pub fn destroy_sockets(mut unwanted: impl FnMut(&Connected) -> bool) -> Result<u
                     peer: end(id.destination_address, id.destination_port),
                 };
                 if unwanted(&connected) {
-                    found.push(id);
+                    found.push(listed);
                 }
             })
             .map_err(failed)?;
-            for id in found {
+            let multipath = found.iter().filter_map(mptcp::inode_of).collect();
+            let ended = mptcp::disconnect(&multipath).map_err(failed)?;
+            destroyed += ended.len();
+            found.retain(|listed| !ended.contains(&listed.header.inode.into()));
+            for listed in found {
+                let id = listed.header.socket_id;
                 destroyed += usize::from(destroy(&socket, family, transport, id)?);
             }
         }

@@ -1,10 +1,12 @@
 //! Destroys sockets in a namespace of the test.
 use shoal_links::{Connected, NetNs, Transport, destroy_sockets};
 use shoal_test_support::{PATIENCE, eventually};
+use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     io::{ErrorKind, Read, Write},
     net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket},
-    process::Command,
+    os::fd::OwnedFd,
+    process::{Command, Stdio},
 };
 
 const GONE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
@@ -67,6 +69,38 @@ fn a_connection_of_a_removed_address_ends_at_once_and_others_continue() {
             kept.read_exact(&mut word).unwrap();
             assert_eq!(&word, b"more");
             assert_eq!(destroy_sockets(to_gone).unwrap(), 0);
+        }
+    });
+}
+
+#[test]
+fn an_mptcp_connection_ends_at_both_ends_whichever_is_closed() {
+    isolated("mptcp", || {
+        // Otherwise the kernel ends it a minute after its last subflow. Before Linux 6.7 it never does.
+        let _ = std::fs::write("/proc/sys/net/mptcp/close_timeout", "3600");
+        std::fs::write("/proc/sys/net/mptcp/enabled", "1").unwrap();
+        let open = || Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::MPTCP)).unwrap();
+        let listener = open();
+        listener.bind(&SocketAddr::new(GONE, 80).into()).unwrap();
+        listener.listen(1).unwrap();
+        for closes_client in [true, false] {
+            let client = open();
+            client.connect(&listener.local_addr().unwrap()).unwrap();
+            let server = listener.accept().unwrap().0;
+            server.send(b"!").unwrap();
+            (&client).read_exact(&mut [0]).unwrap();
+            // Only a thread of the test is in the namespace, so a process there gets the sockets.
+            let copy = |socket: &Socket| OwnedFd::from(socket.try_clone().unwrap());
+            let mut command = Command::new("cat");
+            command.stdin(Stdio::piped()).stdout(copy(&client)).stderr(copy(&server));
+            let mut holder = command.spawn().unwrap();
+            let destroyed = destroy_sockets(|socket| to_gone(socket) == closes_client);
+            holder.wait().unwrap();
+            assert_eq!(destroyed.unwrap(), 1);
+            for mut end in [client, server] {
+                end.set_read_timeout(Some(PATIENCE)).unwrap();
+                assert_ne!(end.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+            }
         }
     });
 }
