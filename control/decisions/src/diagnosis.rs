@@ -44,6 +44,7 @@ mod own_copies;
 mod own_node;
 mod paths;
 mod plain;
+mod policies;
 mod ports;
 mod reports;
 mod requests;
@@ -101,6 +102,7 @@ pub fn cluster_status_at(
     findings.extend(checks::findings(state, health, |_| true));
     findings.extend(ports::findings(state, |_| true));
     findings.extend(labels::findings(state));
+    findings.extend(policies::findings(state));
     findings.extend(fixed_addresses::findings(state));
     findings.extend(names::findings(state));
     findings.extend(overlaps::findings(state));

@@ -33,6 +33,7 @@ mod needs;
 mod networks;
 mod orchestrator;
 mod own_ports;
+mod policy_gaps;
 mod ports;
 pub mod protection;
 #[cfg(test)]
@@ -84,6 +85,7 @@ pub use orchestrator::{
     take_rebalance_once,
 };
 pub use own_ports::OwnPort;
+pub use policy_gaps::{PolicyGap, check_policy_gaps, unfiltered_network};
 pub use ports::{
     PortError, changed_addresses, check_port_addresses, check_ports, ports_kept, ports_left_out,
     ports_unreachable,

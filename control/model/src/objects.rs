@@ -226,6 +226,9 @@ pub struct NodeDescription {
     /// Whether it runs and obeys readiness checks, and lets connections wait for their service.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_checks: bool,
+    /// Whether it applies `allow-from` to host-mode ports and to tasks on its bridge.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_local_policies: bool,
     /// Whether it enforces bans, and as a manager keeps them.
     ///
     /// Every release since 0.3.0 sets this, `knows_http` and `knows_moves`. The leader still checks

@@ -91,6 +91,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         knows_handover: true,
         knows_drains: true,
         knows_checks: true,
+        knows_local_policies: true,
         other_addr: None,
         knows_call_backs: true,
         knows_http: true,

@@ -5,7 +5,7 @@ mod proxies;
 pub(crate) use edge::prefix;
 
 use crate::{
-    LbTable, TableError, TaskIndexes,
+    LbTable, ServiceEntry, TableError, TaskIndexes,
     ids::{Claimant, Ids, VipName},
     port_tasks,
     segments::{Segments, add_segments},
@@ -175,7 +175,7 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
         }
     }
     add_ports(&mut c, &mut ids, &table.ports, &services)?;
-    add_host_ports(&mut c, &mut ids, &table.host_ports, &table.withdrawn)?;
+    add_host_ports(&mut c, &mut ids, &table.host_ports, &table.withdrawn, &services)?;
     proxies::add(&mut c, &mut ids, table)?;
     add_port_addresses(&mut c, table);
     edge::add(&mut c, table);
@@ -330,13 +330,12 @@ fn add_ports<'a>(
         }
         let (of_service, options) = (ids.service(&port.service)?, services.get(&port.service));
         let chosen = || port_tasks::indexed(&shares).filter(|(_, share)| share.weight > 0);
-        let policy = options.and_then(|service| service.policy.as_ref());
         let value = PublishedPort {
             service: of_service,
             backends: chosen().map(|(_, share)| share.tasks.len() as u32).sum(),
             target_port,
             affinity: u8::from(options.is_some_and(|service| service.affinity != 0)),
-            closed: u8::from(policy.is_some_and(|policy| !policy.outside)),
+            closed: u8::from(options.is_some_and(ServiceEntry::is_closed)),
             by_address,
             wait_seconds: options.map_or(0, |service| service.wait_seconds),
             subsets: port_tasks::subsets(&shares),
@@ -386,6 +385,7 @@ fn add_host_ports<'a>(
     ids: &mut Ids<'a>,
     ports: &'a [HostPortEntry],
     withdrawn: &BTreeSet<String>,
+    services: &Services<'a>,
 ) -> Result<(), TableError> {
     let fewer = "publish fewer ports on this node";
     check("ports published on this node only", ports.len(), MAX_HOST_PORTS, fewer)?;
@@ -426,10 +426,13 @@ fn add_host_ports<'a>(
             if withdrawn.contains(&port.task) {
                 value.backends = 0;
             }
+            let is_closed = services.of_task(&port.task).is_some_and(ServiceEntry::is_closed);
+            value.closed = is_closed.into();
             let addresses = match port.address {
                 _ if alone => vec![0],
                 Some(address) => vec![port_address(&address.into())],
-                None if port.v6.is_none() => vec![ANY_V4],
+                // The relay would accept the connections of a closed port.
+                None if port.v6.is_none() && !is_closed => vec![ANY_V4],
                 None => vec![ANY_V4, ANY_V6],
             };
             for address in addresses {

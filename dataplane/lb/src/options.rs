@@ -63,6 +63,11 @@ pub struct AllowedPort {
 }
 
 impl ServiceEntry {
+    /// Whether its policy rejects the clients of published ports and routes.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.policy.as_ref().is_some_and(|policy| !policy.outside)
+    }
+
     /// Whether its backends are chosen by other rules than the default.
     pub fn has_options(&self) -> bool {
         self.algorithm != Algorithm::LeastOfTwo

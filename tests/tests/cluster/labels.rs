@@ -84,3 +84,20 @@ fn a_service_answers_those_alone_whom_its_label_names() {
     scene.docker(&open);
     wait_for("a page for all", patiently(), || ask(&denied, "pol-shut")?.ok()).unwrap();
 }
+
+#[test]
+fn a_policy_closes_the_host_mode_port_of_a_service_without_a_network() {
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    let flags = ["-p", "mode=host,published=8392,target=80", "--label", "shoal.policy.allow-from="];
+    scene.begin("pol-host", 1, &flags, &[]);
+    let task = scene.tasks("pol-host", 1).remove(0);
+    let own = || cluster.exec(&task, "wget -q -O - http://127.0.0.1/")?.ok();
+    wait_for("its server", patiently(), own).unwrap();
+    let node = cluster.node(task.node);
+    let ask = || node.run(&["curl", "-sSf", "-m", "1", "http://127.0.0.1:8392/"])?.ok();
+    assert!(ask().is_err());
+    let open = "shoal.policy.allow-from=outside";
+    scene.docker(&["service", "update", "-d", "--label-add", open, "pol-host"]);
+    wait_for("a page for the host", patiently(), ask).unwrap();
+}

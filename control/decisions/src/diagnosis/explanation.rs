@@ -2,6 +2,7 @@
 //! for, and why running tasks get no connections.
 use super::{
     HealthReports, nodes, plural,
+    policies::{Unenforced, unenforced},
     reports::{is_to_blame, span},
     services,
 };
@@ -50,6 +51,8 @@ pub fn explain_service(
     findings.extend(super::unanswering::findings(state, health, |other| other.id == id));
     findings.extend(super::checks::findings(state, health, |other| other.id == id));
     findings.extend(super::ports::findings(state, |other| other.id == id));
+    let unenforced = unenforced(state, service);
+    findings.extend(unenforced.iter().map(|rule| rule.finding.clone()));
     Some(ServiceExplanation {
         id: service.id.clone(),
         name: service.name().to_owned(),
@@ -63,7 +66,7 @@ pub fn explain_service(
             .map(|task| explained(state, task, why_waiting(state, task, now)))
             .collect(),
         unused: unused.take(ServiceExplanation::MAX_ENTRIES).collect(),
-        access: access(service),
+        access: access(service, &unenforced),
         next_run: service.schedule().map(|status| status.next),
         update: service
             .update_status
@@ -145,18 +148,24 @@ fn why_unused(
 }
 
 /// Labels that decide who may connect, or how many do.
-fn access(service: &Service) -> Vec<String> {
+fn access(service: &Service, unenforced: &[Unenforced]) -> Vec<String> {
     let labels = option_labels(service.spec.labels.iter().flatten());
     let options = ServiceOptions::from_accepted_labels(&labels);
     let mut access = Vec::new();
+    let promise = |label: &str, value: &str, promise: String| {
+        if unenforced.iter().any(|rule| rule.label == label) {
+            format!("{label}={value} is not enforced everywhere, so others can connect, too")
+        } else {
+            promise
+        }
+    };
     if let Some(label) = PortAddresses::label(&service.spec) {
         access.push(format!("ports are open only at {label} (label {PUBLISH_ADDRESSES_LABEL})"));
     }
     if let Some(allowed) = options.policy() {
-        access.push(format!(
-            "only these may connect to it: {} (label {ALLOW_FROM})",
-            allowed.join(", ")
-        ));
+        let allowed = allowed.join(", ");
+        let text = format!("only these may connect to it: {allowed} (label {ALLOW_FROM})");
+        access.push(promise(ALLOW_FROM, &allowed, text));
     }
     if shoal_model::has_egress_policy(&service.spec) {
         let watch = service.spec.labels.as_ref().and_then(|labels| labels.get(WATCH));
@@ -173,7 +182,8 @@ fn access(service: &Service) -> Vec<String> {
         });
     }
     for (label, clients) in options.clients.labels() {
-        access.push(format!("its published ports have a list of clients: {label}={clients}"));
+        let text = format!("its published ports have a list of clients: {label}={clients}");
+        access.push(promise(label, &clients, text));
     }
     if let Some(canary) = &options.canary {
         access.push(format!(

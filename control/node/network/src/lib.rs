@@ -42,6 +42,7 @@ mod supervisor;
 mod tables;
 mod teardown;
 pub mod testing;
+mod unlisted;
 
 pub use attachable::ClusterNetworks;
 pub use bans::Bans;

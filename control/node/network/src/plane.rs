@@ -59,6 +59,7 @@ use crate::{
     ports::HostPorts,
     supervisor::NetSupervisor,
     tables::{BRIDGE_SUBNET, Endpoints, NodeLinks, Proxies, with_containers, with_own_networks},
+    unlisted::UnlistedTasks,
 };
 use anyhow::{Context, Result, bail};
 use ipnetwork::{IpNetwork, Ipv4Network};
@@ -189,6 +190,7 @@ struct DesiredState {
     service_clients: BTreeMap<String, ClientPolicy>,
     /// What this node's tasks may reach outside the cluster.
     policies: TaskPolicies,
+    unlisted: UnlistedTasks,
 }
 
 impl DesiredState {
@@ -281,6 +283,7 @@ impl Plane {
                 task_clients: BTreeMap::new(),
                 service_clients: BTreeMap::new(),
                 policies: TaskPolicies::default(),
+                unlisted: UnlistedTasks::default(),
             }),
             applied_input: Mutex::default(),
             index: Mutex::default(),

@@ -168,4 +168,4 @@ impl TaskPolicies {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

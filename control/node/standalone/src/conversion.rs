@@ -89,7 +89,7 @@ pub(crate) fn convert(
     ports::fill_bindings(&mut request.host_config);
     ports::published(&request.config, &request.host_config)?;
     hosts::check(&request.host_config)?;
-    request.clients()?;
+    namespaces::check_clients(request)?;
     namespaces::resolve_links(request, node)?;
     endpoints::check_all(request)?;
     for (name, value) in endpoints::sysctls(request)? {

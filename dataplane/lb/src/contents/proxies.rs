@@ -9,7 +9,7 @@ pub(super) fn add<'a>(
     ids: &mut Ids<'a>,
     table: &'a LbTable,
 ) -> Result<(), TableError> {
-    let closed = table.services.iter().filter(|s| s.policy.as_ref().is_some_and(|p| !p.outside));
+    let closed = table.services.iter().filter(|service| service.is_closed());
     let closed: BTreeSet<u64> = closed.map(|service| id(&service.id)).collect();
     for (addresses, flag) in [(&table.proxies.addresses, PROXY), (&table.proxies.routed, ROUTED)] {
         for address in addresses {

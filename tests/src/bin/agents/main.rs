@@ -224,6 +224,7 @@ fn description(index: usize) -> NodeDescription {
         knows_handover: true,
         knows_drains: false,
         knows_checks: false,
+        knows_local_policies: false,
         other_addr: None,
         knows_call_backs: false,
         knows_http: true,

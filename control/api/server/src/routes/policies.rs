@@ -14,7 +14,8 @@ use serde_json::json;
 use shoal_common::spawn_blocking;
 use shoal_labels::{WATCH, asks_for_route};
 use shoal_model::{
-    MAX_ALLOWED_SERVICES, Service, ServiceOptions, option_labels, own_resolvers, publishes_ports,
+    MAX_ALLOWED_SERVICES, Service, ServiceOptions, host_mode_ports, option_labels, own_resolvers,
+    publishes_ports,
 };
 use shoal_network::kernel_id;
 use shoal_policy::{Observation, Policy, SeenCaller, Subject, suggest};
@@ -82,6 +83,7 @@ fn subject(service: &Service) -> Result<Subject, ApiError> {
         stack: options.stack,
         resolvers: own_resolvers(spec).collect(),
         is_public: publishes_ports(spec)
+            || !host_mode_ports(spec).is_empty()
             || serves_others
             || labels().any(|(label, _)| asks_for_route(label)),
         max_callers: options.watches_callers.then_some(MAX_ALLOWED_SERVICES),

@@ -221,6 +221,8 @@ fn check_against_others(
     validate::policy_for_managers(state, id, spec)?;
     validate::balancing(state, id, spec)?;
     validate::egress_policy(state, id, spec)?;
+    shoal_decisions::check_policy_gaps(state, id, spec)
+        .map_err(|gap| invalid(format!("{gap}: {}", shoal_decisions::PolicyGap::REMEDY)))?;
     validate::fixed_addresses(state, id, spec)?;
     check_canary(state, id, spec)?;
     shoal_decisions::check_schedule(state, spec, clock::now()).map_err(invalid)?;

@@ -15,7 +15,8 @@ impl Plane {
     pub fn set_task_policies(&self, tasks: &[AssignedTask]) {
         let mut locked = self.desired.lock();
         let desired = &mut *locked;
-        if desired.policies.follow(tasks, &desired.local) {
+        let callers_changed = desired.unlisted.follow(tasks, &desired.local);
+        if desired.policies.follow(tasks, &desired.local) || callers_changed {
             drop(locked);
             self.request_update();
         }
@@ -28,7 +29,7 @@ impl Plane {
         };
         let mut answers = self.answers()?;
         answers.retain(|key, _| key.service == id(service));
-        let table = self.desired.lock().table.clone();
+        let table = self.desired.lock().table_with_unlisted();
         let named = table.services.iter().filter(|one| !one.is_container() || is_guest(&one.id));
         let callers = named.map(|one| (id(&one.id), one.name.as_str())).collect();
         Ok(self.open_callers(service, hostname, observation(&seen, &answers, &callers, now())))

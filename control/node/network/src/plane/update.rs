@@ -3,16 +3,21 @@ use super::{DesiredState, Plane};
 use crate::{change_log::ChangeLog, incremental::Part, input::Input};
 use anyhow::{Context as _, Result};
 use shoal_dns::ServicePolicy;
+use shoal_model::NodeTable;
 use std::sync::Arc;
 use tokio::task::block_in_place;
 
 const POLICIES: &str = "policies of services";
 
 impl DesiredState {
+    pub(super) fn table_with_unlisted(&self) -> Arc<NodeTable> {
+        self.unlisted.added_to(&self.table, &self.local)
+    }
+
     fn input(&self, policies: Vec<ServicePolicy>) -> Input {
         Input {
             generation: self.generation,
-            table: Arc::clone(&self.table),
+            table: self.table_with_unlisted(),
             node: Arc::new(self.node.clone()),
             local: Arc::new(self.local.clone()),
             unresponsive: self.unresponsive.clone(),

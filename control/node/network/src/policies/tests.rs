@@ -3,7 +3,7 @@ use crate::tables::tests::attached_endpoint;
 use serde_json::{Value, json};
 
 /// Task `t` of service `api`. `None`: the service is removed.
-fn assigned(labels: Option<Value>) -> [AssignedTask; 1] {
+pub(crate) fn assigned(labels: Option<Value>) -> [AssignedTask; 1] {
     let status =
         json!({"state": "Running", "since": 0, "message": "", "err": "", "container": null});
     let task = json!({

@@ -56,8 +56,9 @@ pub(crate) fn without_node_local(table: &Arc<NodeTable>) -> Arc<NodeTable> {
     let mut balanced = NodeTable::clone(table);
     balanced.networks.retain(|network| !network.is_node_local());
     for service in balanced.services.iter_mut() {
+        // A task that is listed without any address is there for its policy.
+        service.tasks.retain(|task| task.networks.is_empty() || task.networks.iter().any(stays));
         service.tasks.iter_mut().for_each(|task| task.networks.retain(stays));
-        service.tasks.retain(|task| !task.networks.is_empty());
     }
     balanced.services.retain(|service| {
         !service.tasks.is_empty() || !service.vips.is_empty() || service.has_ports()

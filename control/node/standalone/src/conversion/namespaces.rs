@@ -44,6 +44,19 @@ impl NetworkMode {
     }
 }
 
+/// Rejects a list of clients that is invalid, or that would protect nothing.
+pub(super) fn check_clients(request: &Request) -> Result<(), StandaloneError> {
+    let clients = request.clients()?;
+    let Some((label, _)) = clients.labels().next() else { return Ok(()) };
+    match NetworkMode::of(request) {
+        NetworkMode::Host | NetworkMode::Container(_) => invalid(format!(
+            "label {label} has no effect on the network of the host or of another container: set \
+             it on a container that publishes ports"
+        )),
+        NetworkMode::None | NetworkMode::Networks => Ok(()),
+    }
+}
+
 /// Replaces names of other containers by their ids, which stay the same if they are renamed, and
 /// `default` by the network's name. Lists the container's networks.
 pub(super) fn normalise(request: &mut Request, container: &dyn Fn(&str) -> Option<ContainerSpec>) {

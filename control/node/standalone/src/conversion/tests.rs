@@ -95,6 +95,16 @@ fn host(config: Value) -> ContainerSpec {
 }
 
 #[test]
+fn a_list_of_clients_needs_the_containers_own_network() {
+    let labels = json!({ "shoal.policy.allow-clients": "192.0.2.1" });
+    let on = |mode| run(json!({ "Labels": labels, "HostConfig": { "NetworkMode": mode } }));
+    assert!(on("bridge").is_ok());
+    for mode in ["host", "container:other"] {
+        assert!(on(mode).unwrap_err().to_string().contains("has no effect"));
+    }
+}
+
+#[test]
 fn what_the_command_line_sends_by_default_is_a_plain_container() {
     let (spec, warnings, request) = run(json!({
         "Hostname": "", "Domainname": "", "User": "", "AttachStdin": false, "AttachStdout": true,

@@ -2,11 +2,10 @@
 //! them is refused.
 use super::{Verdict, check};
 use crate::error::invalid;
-use shoal_decisions::network_of;
+use shoal_decisions::unfiltered_network;
 use shoal_labels::{ALLOW_TO, PRIVILEGED, WATCH};
 use shoal_model::{
-    NodeNetwork, Privileges, State, attachments, docker, has_egress_policy, is_node_local,
-    own_resolvers, some_of,
+    Privileges, State, attachments, docker, has_egress_policy, own_resolvers, some_of,
 };
 use shoal_policy::Policy;
 use std::net::SocketAddr;
@@ -24,13 +23,7 @@ pub(crate) fn egress_policy(
     let Some(policy) = policy else { return Ok(()) };
     let label = if policy.watches { WATCH } else { ALLOW_TO };
     for attachment in attachments(spec) {
-        let is_direct =
-            network_of(state, attachment).filter(|network| is_node_local(&network.spec));
-        let name = match NodeNetwork::of(attachment) {
-            Some(NodeNetwork::Host) => Some(NodeNetwork::Host.as_str()),
-            _ => is_direct.map(|network| network.name()),
-        };
-        if let Some(name) = name {
+        if let Some(name) = unfiltered_network(state, attachment) {
             return Err(invalid(format!(
                 "label {label}: on the network {name} packets leave without passing Shoal; use \
                  an overlay network, and publish ports"
