@@ -10,7 +10,7 @@ pub use waiting::Wakes;
 
 use crate::{
     Contents, Counters, DirectTable, Ejection, Events, FlowSettings, FlowSweeper, FlowUsage, Hook,
-    Hop, LbError, LbTable, PlainMaps, XdpUplink, attach, batch, bpffs, contents,
+    Hop, LbError, LbTable, PlainMaps, TableError, XdpUplink, attach, batch, bpffs, contents,
     counters::{forget_ended_tasks, read_ejections},
     direct::XdpContents,
     flows::{self, Step},
@@ -33,7 +33,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
 };
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 /// Paths and settings of the data plane.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,6 +73,8 @@ pub struct Lb {
     plain_owners: Owners,
     /// Contents of the maps. `None` at first and after a failed write.
     current: Option<Contents>,
+    /// The first conflict in the table that the maps hold.
+    conflict: Option<TableError>,
     /// Addresses of removed tasks since the last [`Lb::take_removed_addresses`].
     removed_addresses: BTreeSet<IpAddr>,
     /// Contents of the maps for transport `direct`. `None` at first.
@@ -177,6 +179,7 @@ impl Lb {
             root: config.bpf_root.clone(),
             flows: config.flows.clone(),
             current: None,
+            conflict: None,
             events,
             plain_owners: plain.owners(),
             plain: Some(plain),
@@ -438,6 +441,7 @@ impl Lb {
     }
 
     /// Updates the maps to match `table`. Writes only what differs; returns the number of changes.
+    /// Entries that [conflict](LbTable::remove_conflicts) with others are left out.
     ///
     /// # Errors
     /// [`LbError::Table`] when the table is refused: then nothing has changed. After another error
@@ -447,7 +451,7 @@ impl Lb {
             Some(current) => current,
             None => self.maps.read()?,
         };
-        let new = match contents(table, &old) {
+        let new = match self.contents_without_conflicts(table, &old) {
             Ok(new) => new,
             Err(refused) => {
                 self.current = Some(old);
@@ -464,6 +468,33 @@ impl Lb {
         self.update_direct(&table.direct)?;
         self.update_xdp()?;
         Ok(changes.len())
+    }
+
+    fn contents_without_conflicts(
+        &mut self,
+        table: &LbTable,
+        old: &Contents,
+    ) -> Result<Contents, TableError> {
+        let conflict = match contents(table, old) {
+            Ok(new) => {
+                self.conflict = None;
+                return Ok(new);
+            }
+            Err(conflict) => conflict,
+        };
+        let mut rest = table.clone();
+        rest.remove_conflicts();
+        let new = contents(&rest, old)?;
+        if self.conflict.as_ref() != Some(&conflict) {
+            warn!(%conflict, "applying the table without its conflicting entries");
+        }
+        self.conflict = Some(conflict);
+        Ok(new)
+    }
+
+    /// Whether entries of the last table were left out. Only a whole table can bring them back.
+    pub fn has_conflict(&self) -> bool {
+        self.conflict.is_some()
     }
 
     /// Updates the maps for some services. `before` and `after` are tables with only these

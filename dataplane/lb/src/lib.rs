@@ -20,6 +20,7 @@ mod bpffs;
 mod callers;
 mod calls;
 mod clients;
+mod conflicts;
 mod contents;
 mod counters;
 mod destinations;

@@ -49,7 +49,7 @@ use shoal_model::{
 };
 use shoal_net::{NetEndpoint, NetPeer, NetTable, PeerPaths};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
     sync::Arc,
@@ -514,11 +514,17 @@ pub(crate) fn net_table(
             outbound: by_child || !outbound(table, &endpoint.networks).is_empty(),
         }
     });
+    let contested = contested_addresses(table);
     let peers = table.peers.iter().map(|peer| NetPeer {
         hostname: peer.hostname.clone(),
         public_key: peer.public_key.clone(),
         endpoint: peer.endpoint,
-        allowed_ips: peer.allowed_ips.clone(),
+        allowed_ips: peer
+            .allowed_ips
+            .iter()
+            .copied()
+            .filter(|ip| !contested.contains(ip))
+            .collect(),
         overlay: Some(peer.overlay),
         accepts_aes: peer.accepts_aes,
         paths: peer_paths(peer),
@@ -539,6 +545,19 @@ pub(crate) fn net_table(
         policies: Vec::new(),
         no_relay: table.no_relay,
     }
+}
+
+/// The addresses that several peers have. The tunnel would reject all peers because of one.
+fn contested_addresses(table: &NodeTable) -> BTreeSet<IpNetwork> {
+    let mut owners = HashMap::new();
+    let mut contested = BTreeSet::new();
+    for peer in &table.peers {
+        let addresses = peer.allowed_ips.iter().copied();
+        contested.extend(
+            addresses.filter(|ip| *owners.entry(*ip).or_insert(&peer.node_id) != &peer.node_id),
+        );
+    }
+    contested
 }
 
 fn peer_paths(peer: &TablePeer) -> PeerPaths {

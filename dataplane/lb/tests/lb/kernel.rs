@@ -353,6 +353,20 @@ fn an_attached_process_reaches_backends_through_the_vip_also_while_no_daemon_run
     });
 }
 
+#[test]
+fn a_table_with_a_conflict_is_applied_and_the_second_name_keeps_its_vip() {
+    bench("conflict", |bench| {
+        let mut lb = bench.open();
+        let mut table = web(&[11], &[]);
+        table.second_vips.push(VipEntry { service: "db".into(), ..table.vips[0].clone() });
+        lb.apply(&table).unwrap();
+        assert!(lb.has_conflict());
+        assert_eq!(lb.read().unwrap().vips[&ip(2).into()].service, id("db/second"));
+        lb.apply(&web(&[11], &[])).unwrap();
+        assert!(!lb.has_conflict());
+    });
+}
+
 /// The filters that `tc` shows at the ingress of an interface, one per line.
 fn filters_at(ifname: &str) -> Vec<String> {
     let tc = ["filter", "show", "dev", ifname, "ingress"];

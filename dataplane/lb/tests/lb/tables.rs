@@ -97,6 +97,27 @@ fn fresh(table: &LbTable) -> Contents {
 }
 
 #[test]
+fn conflicting_entries_are_left_out_and_lead_to_no_other_task() {
+    let mut table = web(&[11, 12, 13]);
+    table.endpoints.insert(0, endpoint(ip("10.0.1.12"), "app", "other"));
+    let same_key = IngressTaskEntry { task: "other".into(), ..table.ingress_tasks[1].clone() };
+    table.ingress_tasks.push(same_key);
+    table.ports.push(PortEntry { service: "late".into(), ..port(8_080, &[]) });
+    for taken in ["10.0.1.2", "10.0.1.11"] {
+        table.vips.push(VipEntry {
+            service: "late".into(),
+            address: ip(taken),
+            ..table.vips[0].clone()
+        });
+    }
+    table.remove_conflicts();
+    let rest = web(&[11, 13]);
+    assert_eq!(table.vips, rest.vips);
+    assert_eq!(table.ports, rest.ports);
+    assert_eq!(fresh(&table).endpoints.len(), 3);
+}
+
+#[test]
 fn a_table_becomes_map_contents() {
     let mut table = web(&[11, 12]);
     table.endpoints[0].local = Some(LocalVeth {

@@ -46,7 +46,8 @@ impl Plane {
         let generation = next.generation;
         // An update that failed may have changed some of the tables.
         let has_failed = self.last_error.lock().is_some();
-        let last = self.applied_input.lock().clone().filter(|_| !has_failed);
+        let needs_whole = has_failed || self.with_lb(|lb| Ok(lb.has_conflict()))?;
+        let last = self.applied_input.lock().clone().filter(|_| !needs_whole);
         let part = block_in_place(|| Part::between(&last?, &next, &mut self.index.lock()));
         let of_tasks = part.as_ref().filter(|part| part.is_of_tasks);
         self.with_lb(|lb| lb.destinations().loosen(egress)).context(POLICIES)?;

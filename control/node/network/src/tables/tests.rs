@@ -282,3 +282,14 @@ fn a_running_container_that_the_managers_have_forgotten_loses_an_address_that_is
         shoal_lb::contents(&lb, &shoal_lb::Contents::default()).unwrap();
     }
 }
+
+#[test]
+fn an_address_that_two_peers_have_leads_to_neither() {
+    let mut table = table(Vec::new());
+    let [own, contested] = ["10.0.1.8", "10.0.1.9"].map(|ip| ip.parse::<IpNetwork>().unwrap());
+    table.peers[0].allowed_ips = vec![own, contested];
+    let first = table.peers[0].clone();
+    table.peers.push(TablePeer { node_id: "n3".into(), allowed_ips: vec![contested], ..first });
+    let peers = net_table(1, &table, 1_420, &Endpoints::new()).peers;
+    assert_eq!(Vec::from_iter(peers.into_iter().flat_map(|peer| peer.allowed_ips)), [own]);
+}
