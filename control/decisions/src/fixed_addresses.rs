@@ -98,7 +98,10 @@ pub(crate) fn check_free(
     {
         return Err(FixedAddressError::Reserved(address));
     }
-    let services = state.services.values().filter(|other| is_vip(other));
+    let services = state
+        .services
+        .values()
+        .filter(|other| other.endpoint.as_ref().is_some_and(|endpoint| endpoint.has_vip(address)));
     let services = services.map(|other| format!("service {}", other.name()));
     let tasks = state.tasks.values().filter(|t| t.times.released.is_none() && has(&t.networks));
     let tasks = tasks.map(|task| format!("task {}", task.name));

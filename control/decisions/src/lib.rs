@@ -24,6 +24,7 @@ mod drains;
 mod filters;
 mod fixed_addresses;
 pub mod floating;
+mod frontends;
 mod generic;
 mod groups;
 mod images;
@@ -75,6 +76,7 @@ pub use diagnosis::{
 };
 pub use drains::Drains;
 pub use fixed_addresses::{FixedAddressError, check_fixed_addresses};
+pub use frontends::{Frontend, frontends};
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};
 pub use ipam::{check_ipam, check_without_settings, ipam_config};
 pub use liveness::{Clocks, HEARTBEAT, HOST_SHUT_DOWN, Silence, check_failover, daemon_ends};

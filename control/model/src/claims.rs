@@ -356,7 +356,7 @@ fn rename(
 
 fn vips(service: Option<&Service>) -> Vec<&NetAddresses> {
     let endpoint = service.into_iter().flat_map(|service| &service.endpoint);
-    endpoint.flat_map(|endpoint| endpoint.vips.iter().chain(&endpoint.second_vips)).collect()
+    endpoint.flat_map(|endpoint| endpoint.all_vips()).collect()
 }
 
 /// Addresses of a node's single containers.

@@ -480,6 +480,18 @@ pub struct EndpointState {
     pub err: String,
 }
 
+impl EndpointState {
+    /// The virtual addresses of all of the service's names.
+    pub fn all_vips(&self) -> impl Iterator<Item = &NetAddresses> {
+        self.vips.iter().chain(&self.second_vips)
+    }
+
+    /// Whether one of them is this address.
+    pub fn has_vip(&self, address: std::net::IpAddr) -> bool {
+        self.all_vips().any(|vip| address == vip.v4 || vip.v6.is_some_and(|v6| address == v6))
+    }
+}
+
 /// A service.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Service {

@@ -20,7 +20,7 @@ impl<'a> Scope<'a> {
         ensure(self.permit.role >= TokenRole::Deployer, || "it may only read".to_owned())?;
         match call {
             ControlCall::CreateService { spec, .. } => {
-                self.check_spec(spec, None).and_then(|()| self.check_neighbours(spec))
+                self.check_spec(spec, None).and_then(|()| self.check_neighbours(spec, None))
             }
             ControlCall::UpdateService { id, spec, rollback, auth, .. } => {
                 self.check_update(self.open_service(id)?, (!rollback).then_some(spec), auth)
@@ -76,7 +76,7 @@ impl<'a> Scope<'a> {
             "a service's stack cannot change".to_owned()
         })?;
         self.check_spec(new, Some(&present.spec))?;
-        self.check_neighbours(new)?;
+        self.check_neighbours(new, Some(&present.spec))?;
         // Nodes send stored credentials to whichever registry the image names.
         let given_for = match auth {
             RegistryAuth::Present if spec.is_some() => {

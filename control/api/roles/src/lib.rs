@@ -8,6 +8,7 @@
 
 mod calls;
 mod fields;
+mod frontends;
 mod labels;
 mod neighbours;
 mod scope;

@@ -1,7 +1,7 @@
 //! What a deployer's service may not take from the services around it. A service of its own stacks to
 //! which an admin has given more counts as a stranger's, since it runs what is in its image and volumes.
 use crate::{
-    Refusal, Scope, Verdict, ensure,
+    Refusal, Scope, Verdict, ensure, frontends,
     scope::{is_below, label_of},
     service::{VolumeNames, image_of, includes, routes_of},
 };
@@ -30,10 +30,15 @@ impl Scope<'_> {
         self.check_open(service, &service.spec).is_err()
     }
 
-    pub(crate) fn check_neighbours(&self, spec: &docker::ServiceSpec) -> Verdict {
+    pub(crate) fn check_neighbours(
+        &self,
+        spec: &docker::ServiceSpec,
+        present: Option<&docker::ServiceSpec>,
+    ) -> Verdict {
         VolumeNames::of(spec).try_for_each(|own| self.check_users(&own))?;
         self.check_group(spec)?;
         self.check_hosts(spec)?;
+        self.check_frontends(spec, present)?;
         self.check_aliases(spec)
     }
 
@@ -109,18 +114,7 @@ impl Scope<'_> {
             let text = config.map(|config| String::from_utf8_lossy(config.content.bytes()));
             taken.extend(servers_in(&text.unwrap_or_default()));
         }
-        let is_shared = attachments(spec).iter().any(|attachment| {
-            shoal_decisions::network_of(self.state, attachment)
-                .is_some_and(|it| !self.has_network(it))
-        });
-        new.iter().try_for_each(|alias| {
-            let named = self.state.service_with_dns_name(alias);
-            let is_foreign = named.is_some_and(|service| !self.has_service(service))
-                || self.others().iter().any(|other| is_below(&other.to_ascii_lowercase(), alias));
-            ensure(!(taken.contains(alias) || is_shared && is_foreign), || {
-                format!("others use the name {alias}: choose another one for the service or alias")
-            })
-        })
+        new.iter().try_for_each(|alias| ensure(!taken.contains(alias), || frontends::taken(alias)))
     }
 
     /// Names of the configs from which the proxy reads routes.

@@ -5,10 +5,10 @@
 use super::Pools;
 use crate::{
     fixed_addresses::{check_free, is_at, on_network},
+    frontends,
     ipam::host_number,
-    spec::network_of,
 };
-use shoal_model::{FixedAddresses, NetAddresses, Network, Service, State, attachments};
+use shoal_model::{FixedAddresses, NetAddresses, Network, Service, State};
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// The addresses that services request, and IPv6 VIPs with a host number of their own, by service.
@@ -20,7 +20,8 @@ impl FixedVips {
     pub(crate) fn update(&mut self, state: &State, id: &str) {
         let mut addresses = Vec::new();
         if let Some(service) = state.services.get(id) {
-            addresses.extend(requested(state, service));
+            // Only addresses on a service's own networks count, so it cannot block those of others.
+            addresses.extend(frontends(state, &service.spec).flat_map(|frontend| frontend.fixed));
             let vips = service.endpoint.iter().flat_map(|endpoint| &endpoint.vips);
             addresses.extend(vips.filter_map(|vip| {
                 let v6 = IpAddr::V6(vip.v6?);
@@ -46,11 +47,12 @@ impl FixedVips {
     }
 }
 
-/// Only addresses on a service's own networks count, so it cannot block those of others.
-fn requested(state: &State, service: &Service) -> Vec<IpAddr> {
-    let fixed = FixedAddresses::of(service.spec.labels.as_ref());
-    let networks = attachments(&service.spec).iter().filter_map(|at| network_of(state, at));
-    networks.flat_map(|network| on_network(&fixed, network)).collect()
+/// Whether the IPv6 half of a VIP also belongs to a second name. Managers of 0.5 allow that.
+fn is_of_second_name(state: &State, network: &Network, vip: &NetAddresses) -> bool {
+    let Some(v6) = vip.v6.map(IpAddr::V6) else { return false };
+    let endpoints = state.services.values().flat_map(|service| &service.endpoint);
+    host_number(network, v6) != host_number(network, vip.v4.into())
+        && endpoints.flat_map(|endpoint| &endpoint.second_vips).any(|second| is_at(second, v6))
 }
 
 impl Pools<'_> {
@@ -59,6 +61,12 @@ impl Pools<'_> {
         let state = self.state;
         let network = state.networks.get(&vip.network_id).filter(|network| !network.ingress);
         let Some(network) = network else { return vip };
+        if is_of_second_name(state, network, &vip)
+            && let Some(free) = self.take(&network.id, Vec::new())
+        {
+            // Until this change is stored, the service could claim the address again as its own.
+            return NetAddresses { v6: free.v6, ..vip };
+        }
         for address in on_network(&FixedAddresses::of(service.spec.labels.as_ref()), network) {
             if !is_at(&vip, address) && self.claim(service, network, address) {
                 match address {

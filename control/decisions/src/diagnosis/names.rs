@@ -1,6 +1,6 @@
 //! Names that lead a caller to services of several stacks, because its own stack has no such name.
 use super::{finding, list};
-use crate::spec::network_of;
+use crate::{frontends, spec::network_of};
 use shoal_model::{Fault, Finding, Severity, State, attachments, is_proxy, stack_in};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,11 +55,16 @@ fn names(state: &State) -> BTreeMap<String, BTreeMap<&str, Owners<'_>>> {
     let mut names: BTreeMap<String, BTreeMap<&str, Owners<'_>>> = BTreeMap::new();
     for service in state.services.values() {
         let stack = stack_in(service.spec.labels.as_ref());
-        for at in attachments(&service.spec) {
-            let Some(network) = network_of(state, at) else { continue };
-            for name in at.aliases.iter().flatten().map(String::as_str).chain([service.name()]) {
-                let by_network = names.entry(name.to_ascii_lowercase()).or_default();
-                by_network.entry(&network.id).or_default().insert(stack, service.name());
+        for frontend in frontends(state, &service.spec) {
+            for name in frontend.names {
+                // Nodes keep the full name of a stack's service for that stack.
+                let owner = state.service_with_dns_name(&name);
+                let owner = owner.and_then(|owner| stack_in(owner.spec.labels.as_ref()));
+                if owner.is_some() && owner != stack {
+                    continue;
+                }
+                let by_network = names.entry(name).or_default();
+                by_network.entry(&frontend.network.id).or_default().insert(stack, service.name());
             }
         }
     }

@@ -85,3 +85,23 @@ fn an_address_that_cannot_work_has_its_reason() {
         assert!(error.contains(reason), "{addresses}: {error}");
     }
 }
+
+#[test]
+fn a_second_name_keeps_its_vips_even_if_an_earlier_version_gave_one_away() {
+    let mut world = world("");
+    world.service("db", 1, &["app"], |spec| {
+        spec.labels = Some([(shoal_labels::SECOND_NAME.into(), "read".into())].into());
+    });
+    world.run();
+    let second = |world: &World| world.of("db").endpoint.clone().unwrap().second_vips.remove(0);
+    let taken = second(&world);
+    for (name, address) in [("four", IpAddr::V4(taken.v4)), ("six", taken.v6.unwrap().into())] {
+        add(&mut world, name, &address.to_string());
+        let verdict = check_fixed_addresses(&world.state, &world.of(name).spec);
+        assert_eq!(verdict, Err(FixedAddressError::InUse(address, "service db".into())));
+    }
+    world.set_service("six", |service| service.endpoint.as_mut().unwrap().vips[0].v6 = taken.v6);
+    world.run();
+    assert!(!vip(&world, "six").ends_with(&taken.v6.unwrap().to_string()));
+    assert_eq!(second(&world), taken);
+}

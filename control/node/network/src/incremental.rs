@@ -9,6 +9,7 @@ pub(crate) use index::Index;
 use crate::{
     groups::GroupId,
     input::Input,
+    names::service_part,
     tables::{Endpoints, LocalEndpoint, NodeLinks, lb_table, links, segments, with_own_networks},
 };
 use index::{Key, keys};
@@ -173,7 +174,12 @@ impl<'a> Change<'a> {
         for (network, link) in self.new.local.values().flat_map(links) {
             names.extend([&link.container, &link.alias].map(|name| Key::dns(network, name)));
         }
-        ids.extend(names.into_iter().flat_map(|name| self.index.find(name)));
+        for name in names {
+            if let Key::Dns(_, name) = &name {
+                ids.extend(self.index.find(Key::Owns(service_part(name))));
+            }
+            ids.extend(self.index.find(name));
+        }
     }
 
     /// The tasks of a canary or of a group's member are backends of other services, which may have

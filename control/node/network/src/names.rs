@@ -1,9 +1,12 @@
 //! Builds the DNS names of services from the node's table. Pure.
+mod owners;
 mod scopes;
 
+pub(crate) use owners::service_part;
 pub(crate) use scopes::add_scopes;
 
 use ipnetwork::IpNetwork;
+use owners::Owners;
 use shoal_dns::{NameTable, NamedPort, PublicZone, ServiceNames};
 use shoal_model::{NetAddresses, NodeTable, PublishedPort, TableService};
 use std::{collections::HashMap, net::IpAddr};
@@ -11,13 +14,30 @@ use std::{collections::HashMap, net::IpAddr};
 /// The names for containers. The ingress network has none, as it carries only the routing mesh.
 pub(crate) fn name_table(table: &NodeTable) -> NameTable {
     let mut names = NameTable::default();
+    let owners = Owners::of(table);
     for network in table.networks.iter().filter(|network| !network.ingress) {
         let v6 = network.subnet6.map(IpNetwork::V6);
         let subnets = [IpNetwork::V4(network.subnet)].into_iter().chain(v6).collect();
-        let services = table.services.iter().filter_map(|service| names_on(&network.id, service));
-        let added = table.services.iter().flat_map(|service| added_names(&network.id, service));
+        let allows = |service: &TableService, name: &str| owners.allows(service, &network.id, name);
+        let mut services = Vec::new();
+        let mut aliases = Vec::new();
+        let mut added = Vec::new();
+        for service in &table.services {
+            let Some(own) = names_on(&network.id, service) else { continue };
+            aliases.push(Vec::from_iter(
+                own.aliases.iter().filter(|alias| allows(service, alias)).cloned(),
+            ));
+            services.push(own);
+            added.extend(
+                added_names(&network.id, service).filter(|added| allows(service, added.name)),
+            );
+        }
+        let services = services
+            .into_iter()
+            .zip(&aliases)
+            .map(|(own, aliases)| ServiceNames { aliases, ..own });
         names.add_network(&network.id, &network.name, subnets, services.chain(added));
-        for (name, (_, addresses)) in host_names(table.services.iter(), &network.id) {
+        for (name, (_, addresses)) in host_names(table.services.iter(), &network.id, allows) {
             names.add_host_name(&network.id, &name, addresses);
         }
     }
@@ -29,11 +49,14 @@ pub(crate) fn name_table(table: &NodeTable) -> NameTable {
 fn host_names<'s>(
     services: impl Iterator<Item = &'s TableService>,
     network: &str,
+    allows: impl Fn(&TableService, &str) -> bool,
 ) -> HashMap<String, (bool, Vec<IpAddr>)> {
     let mut names: HashMap<String, (bool, Vec<IpAddr>)> = HashMap::new();
-    for task in services.flat_map(|service| &service.tasks) {
+    for (service, task) in
+        services.flat_map(|service| std::iter::repeat(service).zip(&service.tasks))
+    {
         let Some(at) = task.networks.iter().find(|at| at.network_id == network) else { continue };
-        for name in &task.host_names {
+        for name in task.host_names.iter().filter(|name| allows(service, name)) {
             let (serving, addresses) = names.entry(name.to_ascii_lowercase()).or_default();
             if task.serving && !*serving {
                 (*serving, *addresses) = (true, Vec::new());

@@ -133,6 +133,54 @@ fn it_shares_a_network_only_with_services_that_are_open_to_it() {
     refuses(&state, &joining("shop_agent"), "a service that the token cannot access");
 }
 
+fn labelled_on(target: &str, label: &str, value: &str) -> Value {
+    let mut more = network(target, &[]);
+    merge(&mut more, &labels(json!({ label: value })));
+    more
+}
+
+#[test]
+fn no_label_takes_a_name_of_others() {
+    let mut state = state();
+    for label in ["shoal.lb.group", "shoal.lb.second-name"] {
+        let on = |network, name| creation(&labelled_on(network, label, name));
+        refuses(&state, &on("edge", "bank_db"), "has to begin with shop_");
+        refuses(&state, &on("edge", "shop_EU_db"), "others use the name shop_eu_db");
+        assert_eq!(verdict(&state, &on("edge", "shop_read")), Ok(()));
+        assert_eq!(verdict(&state, &on("shop_default", "read")), Ok(()));
+    }
+    refuses(&state, &creation(&json!({ "Name": "shop_EU_db" })), "others use the name");
+    let mut member = spec("shop", "web", &labels(json!({ "shoal.lb.group": "db" })));
+    member.labels.as_mut().unwrap().remove(STACK_LABEL);
+    let call = ControlCall::CreateService { spec: Box::new(member), auth: RegistryAuth::Present };
+    refuses(&state, &call, "outside a stack, the group db");
+
+    let mut of_admin = service("old", "site", &network("edge", &["web"]));
+    of_admin.spec.labels = None;
+    put(&mut state, of_admin);
+    put(&mut state, service("shop", "web", &network("shop_default", &["web"])));
+    let moved = update("web", &network("edge", &["web"]), false, RegistryAuth::Present);
+    refuses(&state, &moved, "others use the name web");
+}
+
+#[test]
+fn a_reserved_or_requested_address_is_only_kept_and_never_taken() {
+    const FIXED: &str = "shoal.fixed-addresses";
+    let mut state = state();
+    let mut edge = state.network_named("edge").unwrap().clone();
+    edge.spec.labels = Some([(FIXED.into(), "10.0.2.53".into())].into());
+    apply(&mut state, vec![Change::Put(Object::Network(Box::new(edge)))]);
+    let at = |address| labelled_on("edge", FIXED, address);
+    put(&mut state, service("blog", "dns", &at("10.0.2.54")));
+    for address in ["10.0.2.53", "10.0.2.54"] {
+        refuses(&state, &creation(&at(address)), "reserved or in use");
+    }
+    assert_eq!(verdict(&state, &creation(&at("10.0.2.55"))), Ok(()));
+    put(&mut state, service("shop", "web", &at("10.0.2.53")));
+    let unchanged = update("web", &at("10.0.2.53"), false, RegistryAuth::Present);
+    assert_eq!(verdict(&state, &unchanged), Ok(()));
+}
+
 #[test]
 fn what_ordinary_stacks_have_is_allowed() {
     let state = state();

@@ -11,6 +11,8 @@ use std::{
 #[derive(Hash)]
 pub(super) enum Key<'a> {
     Name(&'a str),
+    /// Its name in lower case, which other stacks' services cannot have as an alias.
+    Owns(String),
     /// It has this task.
     Task(&'a str),
     /// It has a task on this node.
@@ -71,6 +73,7 @@ impl Index {
 
 pub(super) fn keys(service: &TableService) -> Vec<Key<'_>> {
     let (mut keys, options) = (vec![Key::Name(&service.name)], &service.options);
+    keys.push(Key::Owns(service.name.to_ascii_lowercase()));
     for at in service.vips.iter().chain(service.tasks.iter().flat_map(|task| &task.networks)) {
         keys.extend(at.aliases.iter().chain([&service.name]).map(|n| Key::dns(&at.network_id, n)));
     }

@@ -44,7 +44,7 @@ fn add_stack(names: &mut NameTable, stack: &str, services: &[&TableService]) {
     for network in BTreeSet::from_iter(addresses.map(|at| at.network_id.as_str())) {
         let named = services.iter().filter_map(|service| names_in_stack(network, service));
         let added = services.iter().flat_map(|service| added_names(network, service));
-        let hosts = host_names(services.iter().copied(), network);
+        let hosts = host_names(services.iter().copied(), network, |_, _| true);
         let hosts = hosts.into_iter().map(|(name, (_, addresses))| (name, addresses));
         names.add_scope(Scope::Stack(stack), network, named.chain(added), hosts);
     }

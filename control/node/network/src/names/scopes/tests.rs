@@ -59,6 +59,23 @@ fn ask(services: &[TableService], name: &str) -> String {
 }
 
 #[test]
+fn a_full_name_leads_only_to_its_service_whatever_names_other_stacks_have() {
+    let caller = service("c_web", &["shared", "app"], 10, &[true]);
+    let by_alias = service("shop_bank_db", &["shared"], 30, &[true]);
+    let mut by_others = service("shop_x", &["shared"], 40, &[true]);
+    by_others.tasks[0].host_names = vec!["BANK_db".into(), "tasks.bank_db".into()];
+    let labels = [("shoal.lb.check", "tcp:1"), ("shoal.lb.group", "bank_db")];
+    let labels = labels.map(|(label, value)| (label.to_owned(), value.to_owned()));
+    by_others.options.checks = ServiceOptions::from_accepted_labels(&labels.into()).checks;
+    for (network, subnet) in [("app", "10.0.1"), ("shared", "10.0.2")] {
+        let owner = service("bank_db", &[network], 20, &[true]);
+        let services = [caller.clone(), owner, by_alias.clone(), by_others.clone()];
+        assert_eq!(ask(&services, "bank_db"), format!("{subnet}.20"));
+        assert_eq!(ask(&services, "tasks.bank_db"), format!("{subnet}.21"));
+    }
+}
+
+#[test]
 fn a_short_name_is_that_of_the_callers_stack_on_any_of_its_networks() {
     let mut services = [
         service("a_web", &["shared", "app"], 10, &[true]),
