@@ -96,7 +96,12 @@ impl Plane {
             {
                 return Ok(None);
             }
-            let whole = next.lb_table();
+            let mut whole = next.lb_table();
+            if next.generation == 0 {
+                // Without an assignment, any task's ports may be closed by a policy.
+                let tasks = next.local.iter().filter(|(_, endpoint)| endpoint.container.is_none());
+                whole.withdrawn.extend(tasks.map(|(task, _)| task.clone()));
+            }
             lb.apply(&whole)?;
             Ok(Some(whole))
         })?;
