@@ -7,6 +7,7 @@ mod clocks;
 mod commands;
 mod hosts;
 mod leader;
+mod routine;
 mod stack;
 
 use crate::{Outcome, Violation, rng::Rng, stats::Stats, trace::Trace, world::World};
@@ -39,6 +40,8 @@ struct Site {
     expected: BTreeSet<&'static str>,
     /// When tasks were last given another copy than the one that they had.
     switched: Timestamp,
+    /// When the sleeping database's volume was deleted, until the operator has dealt with that.
+    deleted_asleep: Option<Timestamp>,
     violation: Option<Violation>,
 }
 
@@ -56,6 +59,7 @@ pub(crate) fn simulate(seed: u64, print: bool) -> Outcome {
         site.lead();
         site.run_hosts();
         site.operate();
+        site.do_routine();
         site.check_protection();
     }
     let mut stats = Stats::default();
@@ -81,6 +85,7 @@ impl Site {
             saved_state: None,
             expected: BTreeSet::new(),
             switched: START,
+            deleted_asleep: None,
             violation: None,
         };
         let model = World::new(1, false);
@@ -96,6 +101,7 @@ impl Site {
                 hostname: node.id.clone(),
                 knows_failover: true,
                 knows_moves: true,
+                knows_handover: true,
                 ..NodeDescription::default()
             });
             site.put(node);

@@ -8,7 +8,7 @@ use crate::Violation;
 use shoal_model::backups::is_named;
 
 impl Site {
-    fn violate(&mut self, invariant: &'static str, text: String) {
+    pub(super) fn violate(&mut self, invariant: &'static str, text: String) {
         self.violation.get_or_insert(Violation { invariant, text });
     }
 

@@ -1,5 +1,5 @@
 //! The hosts' disks, like `runtime/volumes` and `control/features/volume-copies`, and the tasks that write to them.
-use super::{Site, index_of};
+use super::{Site, index_of, routine::is_mistyped};
 use crate::volumes::VolumeCopy;
 use shoal_common::kept_volumes::{KeptName, Reason, TIME_FORMAT};
 use shoal_decisions::standby::{StandbyNode, is_replaced};
@@ -165,7 +165,7 @@ impl Site {
         Some(())
     }
 
-    fn tasks_on(&self, host: usize) -> Vec<Task> {
+    pub(super) fn tasks_on(&self, host: usize) -> Vec<Task> {
         let all = self.state.tasks_of_node(&host.to_string());
         all.filter(|task| task.is_assigned() && !task.status.state.is_terminal()).cloned().collect()
     }
@@ -180,12 +180,14 @@ impl Site {
         let is_held =
             names.iter().filter_map(|it| volumes.get(it)).any(|it| it.marked.mark.superseded);
         match task.desired {
+            _ if is_mistyped(&task.spec) => return self.report(task, TaskState::Rejected),
             TaskState::Ready => return self.report(task, TaskState::Ready),
             TaskState::Running if is_held => return,
             TaskState::Running => self.report(task, TaskState::Running),
             _ => return self.report(task, TaskState::Shutdown),
         }
         for name in names {
+            self.check_mount(host, &name);
             let time = self.moment();
             let is_written = self.rng.chance(400);
             let volume = match self.hosts[host].volumes.get_mut(&name) {

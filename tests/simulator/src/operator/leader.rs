@@ -10,6 +10,7 @@ impl Site {
         self.apply(generations::stop_outdated(&self.state, self.now).unwrap_or_default());
         let mut new_id = || format!("{:x}", self.rng.next());
         let orchestrated = orchestrate(&self.state, self.now, &mut new_id);
+        self.check_stops(&orchestrated);
         self.apply(orchestrated);
         self.apply(allocate(&self.state, self.now));
         self.apply(schedule(&self.state, self.now));

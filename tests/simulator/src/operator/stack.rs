@@ -46,6 +46,7 @@ impl Site {
     }
 
     pub(super) fn remove_stack(&mut self) {
+        self.deleted_asleep = None;
         for service in Vec::from_iter(self.state.services.values().cloned()) {
             let mut changes = protection::before_removal(&self.state, &service);
             changes.push(Change::Delete(ObjectKind::Service, service.id));
@@ -70,7 +71,7 @@ impl Site {
         Some(())
     }
 
-    fn submit(&mut self, mut spec: docker::ServiceSpec, omission: Omission) {
+    pub(super) fn submit(&mut self, mut spec: docker::ServiceSpec, omission: Omission) {
         let present = self.state.service_named(spec.name.as_deref().unwrap_or_default());
         let carried =
             protection::carry(&self.state, present.map(|it| &it.spec), &mut spec, omission);
@@ -82,6 +83,9 @@ impl Site {
             }
         }
         let service = match present {
+            Some(present) if present.spec.task_template != spec.task_template => {
+                revise(present, spec, Revision::Tasks, self.now)
+            }
             Some(present) => revise(present, spec, Revision::None, self.now),
             None => Service::new(format!("{:x}", self.rng.next()), spec, self.now),
         };
