@@ -109,16 +109,30 @@ fn every_relative_link_leads_to_a_file_and_a_heading() {
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
 }
 
-#[test]
-fn every_page_is_in_the_table_of_contents() {
+/// Returns the manual's pages to which the page `index` has no link.
+fn pages_missing_from(index: &str) -> Vec<PathBuf> {
     let docs = root().join("docs");
-    let summary = docs.join("SUMMARY.md");
-    let text = read(&summary);
+    let text = read(&docs.join(index));
     let listed = Vec::from_iter(relative_links(&text).into_iter().map(|link| docs.join(link)));
     let mut missing = files();
     missing.retain(|path| path.starts_with(&docs) && is_markdown(path));
-    missing.retain(|path| *path != summary && !listed.contains(path));
+    missing.retain(|path| *path != docs.join(index) && !listed.contains(path));
+    missing
+}
+
+#[test]
+fn every_page_is_in_the_table_of_contents() {
+    let missing = pages_missing_from("SUMMARY.md");
     assert!(missing.is_empty(), "add these pages to docs/SUMMARY.md: {missing:?}");
+}
+
+#[test]
+fn every_page_for_users_is_in_the_index() {
+    let exempt =
+        ["SUMMARY.md", "contributing", "design"].map(|name| root().join("docs").join(name));
+    let mut missing = pages_missing_from("README.md");
+    missing.retain(|page| !exempt.iter().any(|path| page.starts_with(path)));
+    assert!(missing.is_empty(), "add these pages to docs/README.md: {missing:?}");
 }
 
 #[test]
