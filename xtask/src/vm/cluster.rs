@@ -67,8 +67,7 @@ pub(crate) fn run(options: &Options, program: Option<&Path>) -> anyhow::Result<(
 
     let directory = workspace::root().join("target/vm/cluster");
     provide_kernel(RELEASE, Age::Newest, &directory.join("old"))?;
-    // Many hosts lack recent fixes, such as the one for a leak in `bpf_redirect_neigh`.
-    provide_kernel("bookworm-backports", Age::Oldest, &directory.join("unpatched"))?;
+    provide_kernel(unpatched_release()?, Age::Oldest, &directory.join("unpatched"))?;
     provide_kernel("sid", Age::Newest, &directory.join("new"))?;
     let root = package::debian_root("cluster", RELEASE, ARCHITECTURE, &PACKAGES)?;
     link(&root, &directory.join("root.tar"))?;
@@ -84,6 +83,19 @@ pub(crate) fn run(options: &Options, program: Option<&Path>) -> anyhow::Result<(
     check.args(["--net", "--pid", "--mount-proc", "--kill-child", "bash"]);
     check.arg(workspace::root().join("xtask/cluster/check.sh"));
     process::run(check.args([&directory, &client, &old_package, &new_package]))
+}
+
+/// Returns a release whose oldest kernel has the fast path. Like many hosts, that kernel may lack
+/// recent fixes, such as the one for a leak in `bpf_redirect_neigh`.
+fn unpatched_release() -> anyhow::Result<&'static str> {
+    const BACKPORTS: &str = "bookworm-backports";
+    const SUCCESSOR: &str = "trixie";
+    // Debian removes backports from its mirrors years before the release itself.
+    if Lists::of_release(BACKPORTS, ARCHITECTURE)?.names("linux-image-")?.is_empty() {
+        println!("{BACKPORTS} offers no kernel: using the oldest one of {SUCCESSOR}.");
+        return Ok(SUCCESSOR);
+    }
+    Ok(BACKPORTS)
 }
 
 /// Puts `vmlinuz`, `initrd` and the modules of a release's kernel into a directory.
