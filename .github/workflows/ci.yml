@@ -43,9 +43,6 @@ jobs:
           # The last release is built from its commit.
           fetch-depth: 0
           persist-credentials: false
-      - name: Prepare git and Rust
-        run: |
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          rustup component add clippy rustfmt
+      - uses: ./.github/actions/prepare
       - name: Check
         run: ${{ matrix.command }}

@@ -238,6 +238,19 @@ mod tests {
     }
 
     #[test]
+    fn the_workflow_runs_every_check() {
+        let workflow = include_str!("../../.github/workflows/release.yml");
+        let lists = workflow.lines().filter_map(|line| line.trim().strip_prefix("steps: ["));
+        let names = lists.flat_map(|list| list.split([',', ' ', '"', ']']));
+        let mut missing = Step::value_variants().to_vec();
+        for name in names.filter(|name| !name.is_empty()) {
+            let listed = Step::from_str(name, false).unwrap();
+            missing.retain(|step| *step != listed);
+        }
+        assert_eq!(missing, [Step::Arm64, Step::Assets], "only these have jobs of their own");
+    }
+
+    #[test]
     fn a_row_has_the_step_its_time_and_the_cause_of_a_failure() {
         let row = |step, seconds, result| Row { step, took: Duration::from_secs(seconds), result };
         let rows =
