@@ -73,6 +73,14 @@ impl Volumes {
 
     fn mount_local(&self, volume: &Volume, state: &Mounts) -> Result<PathBuf, VolumeError> {
         let target = self.data(&volume.name);
+        if volume.device().is_none() && !target.try_exists().at("look for", &target)? {
+            let reason = format!(
+                "the data of volume {} is gone; restore this directory from a backup, or create it \
+                 to start without the data",
+                volume.name
+            );
+            return Err(VolumeError::Mount { target, reason });
+        }
         if let Some(device) = volume.device().filter(|_| state.mounted_for.is_empty()) {
             unmount_all(&target).at("unmount", &target)?; // left by a crash
             fs::create_dir_all(&target).at("create", &target)?;
@@ -146,6 +154,19 @@ mod tests {
     use super::*;
     use crate::testserver::Gone;
     use crate::{NewVolume, PluginDirectories, VolumesConfig, copy, pin};
+
+    #[test]
+    fn a_volume_whose_directory_was_deleted_is_not_mounted_until_it_is_back() {
+        let home = tempfile::tempdir().unwrap();
+        let plugins = PluginDirectories::only(Vec::new());
+        let volumes = Volumes::open(VolumesConfig { root: home.path().into(), plugins }).unwrap();
+        volumes.create(NewVolume { name: "db".to_owned(), ..NewVolume::default() }).unwrap();
+        fs::remove_dir(volumes.data("db")).unwrap();
+        let error = volumes.mount("db", "task", None).unwrap_err().to_string();
+        assert!(error.contains("the data of volume db is gone"), "{error}");
+        fs::create_dir(volumes.data("db")).unwrap();
+        volumes.mount("db", "task", None).unwrap();
+    }
 
     #[test]
     fn containers_that_start_together_fill_a_part_of_a_volume_once() {
