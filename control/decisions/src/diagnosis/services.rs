@@ -251,7 +251,12 @@ impl<'a> Case<'a> {
         let incomplete = match self.service.mode() {
             Mode::ReplicatedJob { total, .. } => self.counts.completed < total,
             Mode::GlobalJob => false,
-            Mode::Replicated { .. } | Mode::Global => self.slots.has_failed(),
+            Mode::Replicated { .. } | Mode::Global => {
+                // An old task may still serve in the slot.
+                let is_retried =
+                    |task: &Task| task.is_wanted() && task.status.state == TaskState::Rejected;
+                self.slots.has_failed() || self.tasks().any(is_retried)
+            }
         };
         let is_loop = most_in_a_slot(&failed) > MIN_FAILURES;
         let recovery = if is_loop { Task::RECOVERY_TIME } else { QUICK_RECOVERY };

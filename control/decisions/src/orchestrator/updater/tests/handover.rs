@@ -3,7 +3,7 @@ use super::{
     room::{fewest_serving, host_port, most_memory, one_per_node},
     *,
 };
-use crate::testing::volume;
+use crate::{HealthReports, cluster_status, testing::volume};
 use shoal_model::{Role, ServiceTaskCounts, docker::ServiceSpec};
 use std::collections::BTreeSet;
 
@@ -174,6 +174,21 @@ fn when_the_registry_returns_the_retries_respect_the_parallelism() {
     world.pass(60_000);
     assert_eq!(fewest_serving(&mut world), 2);
     assert_eq!(status(&world).0, UpdateState::Completed);
+}
+
+#[test]
+fn the_status_reports_rejected_successors_although_the_old_task_serves() {
+    let mut world = service(1, |config| config.failure_action = Some(Action::CONTINUE));
+    world.update("web");
+    fail_pulls(&mut world);
+    let retry = pulling(&mut world).remove(0);
+    world.end(&retry, TaskState::Rejected);
+    world.settle();
+    let findings = cluster_status(&world.state, &HealthReports::new(), world.now).findings;
+    assert!(
+        findings.iter().any(|finding| finding.what.contains("could not start")),
+        "{findings:?}"
+    );
 }
 
 #[test]
