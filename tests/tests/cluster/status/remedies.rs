@@ -164,3 +164,14 @@ fn a_root_certificate_near_its_end_is_replaced() {
     node.restart_daemon().unwrap();
     advised(node, "certificate-expires", "cluster").follow("shoal swarm ca --rotate", &[]);
 }
+
+#[test]
+fn a_token_that_expires_soon_is_named_until_it_is_removed() {
+    // A token changes the data format, so this does not use the shared cluster.
+    let cluster = Cluster::builder().swarm().start().unwrap();
+    let node = cluster.node(0);
+    sh(node, "shoal token create brief --role admin --expires 1h");
+    advised(node, "token-expires", "token brief")
+        .saying("expires in")
+        .follow("shoal token rm *", &[]);
+}
