@@ -64,7 +64,7 @@ const PROOFS: &[Proof] = &[
     Proof(Bug::IgnoreMissedHeartbeats, &["liveness", "convergence"], 60, 2),
     Proof(Bug::StartBesideWriter, &["writers"], 60, VOLUMES | 1),
     Proof(Bug::OverlookStartingWriter, &["writers"], 60, VOLUMES | 3),
-    Proof(Bug::StartWithoutService, &["writers", "newest"], 60, VOLUMES | 5),
+    Proof(Bug::StartWithoutService, &["writers", "newest"], 60, VOLUMES | 31),
     Proof(Bug::LeaveVolume, &["newest", "writers"], 60, VOLUMES | 1),
     Proof(Bug::KeepTargetCopy, &["newest"], 60, VOLUMES | 1),
     Proof(Bug::IgnoreMarks, &["newest", "writers"], 60, VOLUMES | 5),
