@@ -79,7 +79,7 @@ labels! {
         PUBLISH_ADDRESSES "shoal.publish.addresses" [Service] GUARD Form("such as `5432=127.0.0.1,53/udp=192.0.2.0/24`"), "all addresses",
             "the [only addresses](../network/published-ports.md#publish-on-one-address) at which a port is published";
         START_TIMEOUT "shoal.start.timeout" [Service] PLAIN Form("such as `10m`; `0s` disables the wait"), "`3m`, or `90s` for a first task",
-            "how long a task may take until it [serves its ports](../deploy/rolling-updates.md#readiness)";
+            "how long a task may take until it [serves its ports](../deploy/rolling-updates.md#waiting-for-ports)";
         DNS_PORTS "shoal.dns.ports" [Service] PLAIN Form("such as `http=80,dns=53/udp`"), "none",
             "names of up to 64 ports, for [SRV records](../network/overlay-and-dns.md#dns-names)";
         FIXED_ADDRESSES "shoal.fixed-addresses" [Service Network] PLAIN Form("such as `172.20.0.53,fd00::53`"), "none",
