@@ -63,7 +63,7 @@ impl LeaderClock<'_> {
     fn suspect(&self, severity: Severity, sign: &str) -> Finding {
         let what = format!("the leader's clock shows {}, {sign}", utc(self.now));
         let remedy = format!(
-            "if that time is wrong, run a time service on {}; the cluster recovers by itself",
+            "if that time is wrong, run a time service on {}; recovery is then automatic",
             self.hostname
         );
         finding(severity, Fault::ClockWrong, "cluster", what, remedy)
