@@ -1,5 +1,7 @@
 //! Completions for shells and manual pages, made from the definition of the command line.
 #[cfg(test)]
+mod findings;
+#[cfg(test)]
 mod page;
 #[cfg(test)]
 mod tests;

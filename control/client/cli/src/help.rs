@@ -1,6 +1,7 @@
-//! What the help has beyond the definitions of the commands: groups and examples.
+//! What the help has beyond the definitions of the commands: groups, examples and finding codes.
 
 mod examples;
+pub mod findings;
 mod groups;
 
 pub use examples::{OWN_COMMANDS, OwnCommand};

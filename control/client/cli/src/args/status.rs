@@ -1,6 +1,8 @@
 //! Commands that Docker does not have: the cluster's health, and the first use.
 use super::{InstallFlags, MemberAddresses, SwarmInit};
+use crate::help::findings::parse_code;
 use clap::Args;
+use shoal_model::Fault;
 
 /// `status`.
 #[derive(Args, Clone, Debug)]
@@ -14,6 +16,10 @@ pub struct Status {
     /// Print as JSON
     #[arg(long)]
     pub json: bool,
+    /// Describe a finding code and its usual fix, without contacting the daemon
+    #[arg(long, value_name = "CODE", value_parser = parse_code)]
+    #[arg(conflicts_with_all = ["probe", "all", "json"])]
+    pub explain: Option<Fault>,
 }
 
 /// `init`.

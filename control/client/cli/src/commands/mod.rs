@@ -82,7 +82,7 @@ mod volume_recover;
 pub(crate) use top::Order;
 
 use crate::{
-    args::{Command, Connection, ContainerAction, ContainerCommand, SystemCommand},
+    args::{Command, Connection, ContainerAction, ContainerCommand, Status, SystemCommand},
     client::Client,
     error::{CliError, CliResult},
     settings::Settings,
@@ -122,6 +122,10 @@ pub(crate) async fn run(
         }
         Command::Init(init) if !init.hosts.is_empty() => {
             return setup::init(*init).await.map(|()| 0);
+        }
+        Command::Status(Status { explain: Some(fault), .. }) => {
+            status::explain(fault);
+            return Ok(0);
         }
         command => command,
     };

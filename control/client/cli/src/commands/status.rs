@@ -5,6 +5,7 @@ use crate::{
     client::Client,
     durations,
     error::{CliError, CliResult},
+    help::findings::{Entry, code, entry},
     text::pretty,
 };
 use shoal_model::{ClusterCounts, ClusterStatus, Fault, Finding, Severity, Timestamp};
@@ -24,6 +25,12 @@ pub(crate) async fn run(client: &Client, args: Status) -> CliResult<()> {
         true => Ok(()),
         false => Err(CliError::Silent(1)),
     }
+}
+
+/// Prints a fault's entry in the reference.
+pub(super) fn explain(fault: Fault) {
+    let Entry { meaning, fix, guide } = entry(fault);
+    println!("{}\n  {meaning}\n  What to do: {fix}\n  In the manual: docs/{guide}", code(fault));
 }
 
 /// One line for the whole cluster.
@@ -79,8 +86,13 @@ fn paragraph(finding: &Finding, now: Timestamp) -> String {
         format!(" (for {age})")
     });
     let severity = severity.as_str().to_uppercase();
+    let reference = match finding.fault {
+        // Its entry only refers back to the finding.
+        Fault::Other => String::new(),
+        fault => format!("  More: shoal status --explain {}\n", code(fault)),
+    };
     format!(
-        "\n{severity}: {object}{}\n  {}\n  What to do: {}\n",
+        "\n{severity}: {object}{}\n  {}\n  What to do: {}\n{reference}",
         age.unwrap_or_default(),
         printable(what),
         printable(remedy)

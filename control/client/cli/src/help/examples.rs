@@ -124,7 +124,14 @@ pub const OWN_COMMANDS: &[OwnCommand] = &[
     OwnCommand { name: "service explain", examples: &["shoal service explain shop_web"] },
     OwnCommand { name: "service stats", examples: &["shoal service stats shop_web"] },
     OwnCommand { name: "stack logs", examples: &["shoal stack logs --follow --since 10m shop"] },
-    OwnCommand { name: "status", examples: &["shoal status", "shoal status --probe --all"] },
+    OwnCommand {
+        name: "status",
+        examples: &[
+            "shoal status",
+            "shoal status --probe --all",
+            "shoal status --explain disk-full",
+        ],
+    },
     OwnCommand { name: "support-bundle", examples: &["shoal support-bundle -o report.tar.gz"] },
     OwnCommand { name: "swarm backup", examples: &["shoal swarm backup cluster.backup"] },
     OwnCommand { name: "swarm format", examples: &["shoal swarm format"] },

@@ -21,6 +21,29 @@ fn a_healthy_cluster_is_one_line_and_a_fault_fails_with_its_remedy() {
 }
 
 #[test]
+fn a_finding_leads_to_its_entry_which_needs_no_daemon() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let create = ["service", "create", "-d", "--restart-condition", "none", "fail:1"];
+    let (created, _, error) = outcome(&server, &create);
+    assert!(created, "{error}");
+    let (_, shown, _) = outcome(&server, &["status"]);
+    let command = shown.lines().find_map(|line| line.strip_prefix("  More: shoal ")).unwrap();
+    let mut words = vec!["-H", "unix:///nonexistent/shoal.sock"];
+    words.extend(command.split(' '));
+    let (success, entry, error) = outcome(&server, &words);
+    assert!(success, "{error}");
+    assert_eq!(entry.lines().next(), words.last().copied());
+    assert!(entry.contains("\n  What to do: "), "{entry}");
+}
+
+#[test]
+fn a_misspelt_finding_code_is_rejected() {
+    let server = TestServer::start(MemorySwarm::new()).unwrap();
+    let (success, _, error) = outcome(&server, &["status", "--explain", "disk-ful"]);
+    assert!(!success && error.contains("no such finding code"), "{error}");
+}
+
+#[test]
 fn a_service_is_explained_with_each_node() {
     let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
     let create = ["service", "create", "-d", "--name", "web", "--constraint", "node.role==none"];
