@@ -87,7 +87,11 @@ fn alert(cluster: &str, finding: &Finding, status: &str, end: &str) -> Value {
     json!({
         "status": status,
         "labels": { "alertname": fault, "object": object, "severity": severity, "cluster": cluster },
-        "annotations": { "summary": format!("{object}: {what}"), "description": remedy },
+        "annotations": {
+            "summary": format!("{object}: {what}"),
+            "description": remedy,
+            "runbook": reference(finding.fault),
+        },
         "startsAt": utc(finding.since.unwrap_or_default()),
         "endsAt": end,
         "fingerprint": format!("{:016x}", row_digest(format!("{cluster} {fault} {object}").as_bytes())),
@@ -100,12 +104,19 @@ fn summary(message: &Message) -> String {
 
 /// The text of each alert.
 pub(super) fn paragraphs(message: &Message) -> Vec<String> {
-    let firing = message.firing.iter().map(|Finding { severity, object, what, remedy, .. }| {
-        format!("{} {object}: {what}\nRemedy: {remedy}", severity.as_str().to_uppercase())
+    let firing = message.firing.iter().map(|finding| {
+        let Finding { severity, fault, object, what, remedy, .. } = finding;
+        let severity = severity.as_str().to_uppercase();
+        format!("{severity} {object}: {what}\nRemedy: {remedy}\nMore: {}", reference(*fault))
     });
     let resolved = message.resolved.iter();
     let resolved = resolved.map(|one| format!("RESOLVED {}: {}", one.object, name_of(one.fault)));
     firing.chain(resolved).collect()
+}
+
+/// The command that prints a fault's entry in the findings reference.
+fn reference(fault: Fault) -> String {
+    format!("shoal status --explain {}", name_of(fault))
 }
 
 pub(super) fn name_of(fault: Fault) -> String {

@@ -112,3 +112,12 @@ fn a_flood_fits_into_a_record_and_a_message_and_stays_text() {
     let json: serde_json::Value = serde_json::from_str(&body(ReceiverKind::Webhook)).unwrap();
     assert!(json["text"].as_str().unwrap().contains("&lt;!channel&gt;  "));
 }
+
+#[test]
+fn an_alert_leads_to_the_reference_of_its_code() {
+    let message = Message { firing: vec![found(Warning, Fault::DiskFull)], resolved: Vec::new() };
+    for kind in [ReceiverKind::Ntfy, ReceiverKind::Webhook, ReceiverKind::Alertmanager] {
+        let body = request(("phone", kind), None, "cluster", &message, Timestamp(0)).body.unwrap();
+        assert!(body.contains("shoal status --explain disk-full"), "{body}");
+    }
+}
