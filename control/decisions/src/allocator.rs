@@ -3,6 +3,7 @@
 use crate::{
     StrayAddresses,
     addresses::{FixedVips, Pools, release},
+    filters::{knows_handover, takes_tasks},
     ports::{PortError, Ports},
     spec::network_of,
 };
@@ -59,8 +60,11 @@ impl Allocator {
         let mut changes: Vec<Change> = release(state, now).collect();
         changes.extend(self.nodes(state, &mut pools));
         let endpoints = self.endpoints(state, &fixed, &mut pools, &mut changes);
-        for id in state.new_tasks() {
-            let Some(task) = state.tasks.get(id) else { continue };
+        let mut tasks =
+            Vec::from_iter(state.new_tasks().iter().filter_map(|id| state.tasks.get(id)));
+        // An address goes first to a task whose predecessor was stopped to free it.
+        tasks.sort_by_key(|task| !task.lacks_addresses || state.awaits_handover(task));
+        for task in tasks {
             let Some(service) = state.services.get(&task.service_id) else { continue };
             let endpoint = endpoints.get(service.id.as_str()).or(service.endpoint.as_ref());
             let Some(endpoint) = endpoint else { continue };
@@ -285,7 +289,8 @@ fn add_second_vips(
 }
 
 /// Allocates the addresses of a new task, which is then `Pending`. If something is missing, the
-/// task stays `New` and its status has the reason.
+/// task stays `New` and its status has the reason. A successor goes ahead without the addresses that
+/// its predecessor will free, and gets them in a later call.
 fn allocate_task(
     state: &State,
     task: &Task,
@@ -296,12 +301,18 @@ fn allocate_task(
 ) -> Option<Change> {
     let of_task = task.spec.networks.as_deref().filter(|list| !list.is_empty());
     let attached = of_task.unwrap_or_else(|| service.spec.networks.as_deref().unwrap_or_default());
+    let wanted = wanted_networks(state, &service.spec, attached);
+    if task.lacks_addresses {
+        return complete_addresses(state, task, wanted, pools);
+    }
     let mut err = endpoint.err.clone();
     let mut networks = Vec::new();
+    let mut lacks_addresses = false;
     if err.is_empty() {
-        for (network, aliases) in wanted_networks(state, &service.spec, attached) {
+        for (network, aliases) in wanted {
             match pools.take(&network, aliases) {
                 Some(address) => networks.push(address),
+                None if can_inherit_address(state, task, &network) => lacks_addresses = true,
                 None => err = exhausted(state, &network),
             }
         }
@@ -309,9 +320,11 @@ fn allocate_task(
     let mut task = task.clone();
     if err.is_empty() {
         task.networks = networks;
+        task.lacks_addresses = lacks_addresses;
         tracing::debug!(
             task = task.id,
             addresses = ?Vec::from_iter(task.networks.iter().map(|network| network.v4)),
+            lacks_addresses,
             "allocated a task's addresses"
         );
         task.status.state = TaskState::Pending;
@@ -322,6 +335,55 @@ fn allocate_task(
     } else {
         tracing::debug!(task = task.id, reason = err, "cannot allocate a task's addresses");
     }
+    task.status.err = err;
+    Some(Change::Put(Object::Task(task.into())))
+}
+
+/// Whether the task can be prepared now, and get its predecessor's address on this network later.
+fn can_inherit_address(state: &State, task: &Task, network: &str) -> bool {
+    let holds_one = |old: &Task| old.networks.iter().any(|held| held.network_id == network);
+    state.predecessor(task).is_some_and(|old| old.is_wanted() && holds_one(old))
+        && state.networks.contains_key(network)
+        && !has_older_nodes(state)
+}
+
+/// A node of 0.5 would create the container without the missing networks.
+fn has_older_nodes(state: &State) -> bool {
+    state.nodes.values().any(|node| takes_tasks(node) && !knows_handover(node))
+}
+
+/// Gives a successor all of its missing addresses, or none.
+fn complete_addresses(
+    state: &State,
+    task: &Task,
+    wanted: Vec<(String, Vec<String>)>,
+    pools: &mut Pools<'_>,
+) -> Option<Change> {
+    let mut networks = task.networks.clone();
+    for (position, (network, aliases)) in wanted.into_iter().enumerate() {
+        if networks.iter().any(|held| held.network_id == network) {
+            continue;
+        }
+        let Some(address) = pools.take(&network, aliases) else {
+            return explain_missing_address(state, task, &network);
+        };
+        networks.insert(position, address);
+    }
+    tracing::debug!(task = task.id, "allocated a successor's remaining addresses");
+    let mut task = Task { networks, lacks_addresses: false, ..task.clone() };
+    if task.is_assigned() {
+        task.status.err.clear();
+    }
+    Some(Change::Put(Object::Task(task.into())))
+}
+
+/// Until the task has a node, its error belongs to the scheduler.
+fn explain_missing_address(state: &State, task: &Task, network: &str) -> Option<Change> {
+    let err = exhausted(state, network);
+    if !task.is_assigned() || state.awaits_handover(task) || task.status.err == err {
+        return None;
+    }
+    let mut task = task.clone();
     task.status.err = err;
     Some(Change::Put(Object::Task(task.into())))
 }
@@ -357,11 +419,12 @@ fn wanted_networks(
     wanted
 }
 
-/// Whether a task waits for an address in a full subnet in which `other` has one.
+/// Whether older nodes keep a task from being prepared until `other` has freed its address.
 pub(crate) fn lacks_address_of(state: &State, task: &Task, other: &Task) -> bool {
     task.status.state == TaskState::New
         && !task.status.err.is_empty()
         && other.networks.iter().any(|held| task.status.err == exhausted(state, &held.network_id))
+        && has_older_nodes(state)
 }
 
 fn exhausted(state: &State, network: &str) -> String {

@@ -204,6 +204,7 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
         not_before: _,
         status,
         networks,
+        lacks_addresses,
         made_by,
         // These two never change.
         replaces: _,
@@ -228,7 +229,7 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
     let of_others = (service_name(service, name), labels, on, registry_auth(service, task), image);
     let volumes = service.map(|service| own_volumes(service, task));
     let mut hasher = Hashing(DefaultHasher::new());
-    serde_json::to_writer(&mut hasher, &(of_task, of_job, of_others, volumes))
+    serde_json::to_writer(&mut hasher, &(of_task, of_job, of_others, volumes, lacks_addresses))
         .expect("it has text keys and plain values only");
     hasher.0.finish()
 }

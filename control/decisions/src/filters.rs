@@ -233,6 +233,11 @@ pub(crate) fn takes_tasks(node: &Node) -> bool {
         && node.overlay.address.is_some()
 }
 
+/// Whether the node's version can prepare a task without creating its container.
+pub(crate) fn knows_handover(node: &Node) -> bool {
+    node.description.as_ref().is_none_or(|description| description.knows_handover)
+}
+
 /// Drivers for the task's networks, volumes and log.
 fn plugins(state: &State, task: &Task) -> Vec<Plugin> {
     let mut plugins = Vec::new();

@@ -285,7 +285,7 @@ impl Claims {
 
     pub(crate) fn update_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
         let is_new = |t: Option<&Task>| {
-            t.is_some_and(|t| t.status.state == TaskState::New && t.desired <= TaskState::Running)
+            t.is_some_and(|task| task.awaits_addresses() && task.desired <= TaskState::Running)
         };
         match (is_new(old), is_new(new), old.or(new)) {
             (true, false, Some(task)) => drop(self.new_tasks.remove(&task.id)),

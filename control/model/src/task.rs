@@ -231,6 +231,10 @@ pub struct Task {
     /// Its addresses, one entry per network, from `Pending` on. Those on node-local networks are in
     /// its status.
     pub networks: Vec<NetAddresses>,
+    /// Whether `networks` is incomplete, because a subnet is full until the task that it
+    /// [replaces](Task::replaces) has ended. Its node prepares it, but creates no container yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_addresses: bool,
     /// Why it was made.
     #[serde(default)]
     pub made_by: MadeBy,
@@ -295,6 +299,12 @@ impl Task {
         }
         let spec = Arc::new(service.spec.task_template.clone().unwrap_or_default());
         Cow::Owned(Task { spec, spec_version: service.spec_version, ..self.clone() })
+    }
+
+    /// Whether the allocator still has to give it addresses.
+    pub fn awaits_addresses(&self) -> bool {
+        self.status.state == TaskState::New
+            || self.lacks_addresses && !self.status.state.is_terminal()
     }
 
     /// Whether its node may know it.

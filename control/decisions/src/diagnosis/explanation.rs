@@ -271,5 +271,6 @@ fn next_task(state: &State, service: &Service, now: Timestamp) -> Task {
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
         host_addresses: None,
+        lacks_addresses: false,
     }
 }

@@ -114,7 +114,9 @@ impl<'a> Case<'a> {
             Some(err) => (err, self.service.meta.updated),
             None => {
                 let waits = |task: &&Task| {
-                    task.status.state == TaskState::New && !task.status.err.is_empty()
+                    task.awaits_addresses()
+                        && task.status.state != TaskState::Pending
+                        && !task.status.err.is_empty()
                 };
                 let task = self.live().find(waits)?;
                 (task.status.err.as_str(), task.meta.created)

@@ -11,9 +11,9 @@ use super::{
     slots::{Slots, live},
     updater::Settings,
 };
-use crate::{allocator::lacks_address_of, volumes::has_data};
+use crate::{allocator::lacks_address_of, filters::knows_handover, volumes::has_data};
 use shoal_model::{
-    Node, NodeState, Service, Task, TaskState, UpdateStatus,
+    NodeState, Service, Task, TaskState, UpdateStatus,
     bugs::{self, Bug},
 };
 
@@ -26,17 +26,25 @@ pub(super) fn stops_first(plan: &Plan<'_>, service: &Service, old: &Task) -> boo
 /// Whether the old task can keep serving while its successor is prepared.
 pub(super) fn can_wait(plan: &Plan<'_>, old: &Task) -> bool {
     // An older leader could start both tasks, and an older node would open their ports twice.
-    let knows = |node: &Node| node.description.as_ref().is_none_or(|said| said.knows_handover);
     old.status.state == TaskState::Running
         && !plan.is_touched(old)
         && !plan.is_lost(old)
-        && plan.node_of(old).is_some_and(knows)
-        && plan.state.managers().all(knows)
+        && plan.node_of(old).is_some_and(knows_handover)
+        && plan.state.managers().all(knows_handover)
 }
 
 /// Whether `task` is the successor that `old` waits for.
 pub(super) fn is_successor(task: &Task, old: &Task) -> bool {
     task.replaces.as_deref() == Some(&old.id)
+}
+
+/// Why a waiting successor can never start on its node, and has to be placed again.
+pub(super) fn dead_end(plan: &Plan<'_>, task: &Task) -> Option<&'static str> {
+    let node = plan.state.nodes.get(task.occupied_node()?)?;
+    if task.lacks_addresses && !knows_handover(node) {
+        return Some("its node's version cannot add addresses later");
+    }
+    None
 }
 
 /// Stops the old tasks whose successors are prepared.
@@ -66,7 +74,7 @@ pub(super) fn stop_predecessors(plan: &mut Plan<'_>, service: &Service, slots: &
             continue;
         }
         if lacks_address_of(state, task, old) && plan.is_due(task.not_before) {
-            plan.retire(old, "its successor needs its address");
+            plan.retire(old, "older nodes cannot prepare its successor without its address");
             allowed -= 1;
         } else if is_prepared(plan, task) || bugs::active(Bug::StopUnprepared) {
             plan.retire(old, "its successor is prepared");

@@ -187,6 +187,7 @@ impl<'a> Plan<'a> {
             assigned_generic_resources: Vec::new(),
             host_ports: Vec::new(),
             host_addresses: None,
+            lacks_addresses: false,
             made_by: new.made_by,
             restarts: new.restarts,
             replaces: new.replaces.map(|old| old.id.as_str().into()),

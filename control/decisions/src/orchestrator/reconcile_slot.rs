@@ -68,6 +68,8 @@ pub(super) fn reconcile_slot<'a>(
     } else if plan.is_lost(task) {
         plan.retire(task, "its node is down, drained or removed");
         restart(plan, service, slot_id, task, slot);
+    } else if let Some(reason) = handover::dead_end(plan, task) {
+        plan.retire(task, reason);
     } else if !is_current {
         let running = live.iter().any(|t| t.status.state == TaskState::Running);
         return Some(Outdated { slot_id, running, overlaps: false });
@@ -300,7 +302,7 @@ impl Plan<'_> {
     }
 
     fn may_start(&mut self, task: &Task, slot: &[&Task]) -> bool {
-        if self.state.awaits_handover(task) {
+        if self.state.awaits_handover(task) || task.lacks_addresses {
             return false;
         }
         let is_stopping = |t: &Task| {

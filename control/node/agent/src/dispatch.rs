@@ -163,6 +163,7 @@ pub(crate) mod tests {
             assigned_generic_resources: vec![],
             host_ports: vec![],
             host_addresses: None,
+            lacks_addresses: false,
         };
         AssignedTask {
             registry_auth: None,

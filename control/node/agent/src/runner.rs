@@ -166,7 +166,7 @@ impl RunnerContext {
         orders: &mut watch::Receiver<Order>,
         container: &mut Option<String>,
     ) -> Result<(), Stop> {
-        let Order::Assigned(assigned) = orders.borrow().clone() else { return Ok(()) };
+        let Order::Assigned(mut assigned) = orders.borrow().clone() else { return Ok(()) };
         let before = self.reports.get(task).map_or(assigned.task.status.state, |s| s.state);
         tracing::debug!(task, service = assigned.service_name, state = ?before, "received a task");
         if before.is_terminal() {
@@ -217,7 +217,7 @@ impl RunnerContext {
                 self.remove_container(container.take().as_deref()).await;
                 check_stop(orders)?;
                 self.report(task, TaskState::Accepted, "accepted", None, None);
-                let id = self.prepare(&assigned, orders, container).await?;
+                let id = self.prepare(&mut assigned, orders, container).await?;
                 self.report(task, TaskState::Ready, "prepared", None, None);
                 self.wait_for_start(orders).await?;
                 self.join_network(&assigned, &id, orders).await?;
@@ -327,7 +327,7 @@ impl RunnerContext {
 
     async fn prepare(
         &self,
-        assigned: &AssignedTask,
+        assigned: &mut AssignedTask,
         orders: &mut watch::Receiver<Order>,
         container: &mut Option<String>,
     ) -> Result<String, Stop> {
@@ -339,6 +339,8 @@ impl RunnerContext {
         self.fetch_project_files(assigned, orders).await?;
         let payloads = self.payloads_for(assigned, orders).await?;
         self.wait_for_handover(assigned, orders).await?;
+        handover::wait_for_addresses(assigned, orders).await?;
+        let task = &assigned.task;
         let mtu = self.plane.mtu().await;
         let netns = match node_network_of(&task.spec) {
             Some(NodeNetwork::Host) => Some(HOST_NETNS.into()),

@@ -172,7 +172,7 @@ fn is_awaited(step: &Step<'_>, stopped: &Task) -> bool {
     step.others_of_slot(stopped).iter().any(|task| task.replaces.as_deref() == Some(&stopped.id))
 }
 
-/// Another task of the slot is prepared, or needs the stopped one's address.
+/// Another task of the slot is prepared.
 fn has_prepared_successor(step: &Step<'_>, stopped: &Task) -> Verdict {
     let node = stopped.node_id.as_ref().and_then(|id| step.state.nodes.get(id));
     if node.and_then(|node| node.description.as_ref()).is_some_and(|said| !said.knows_handover) {
@@ -181,9 +181,8 @@ fn has_prepared_successor(step: &Step<'_>, stopped: &Task) -> Verdict {
     let is_prepared = |task: &&Task| {
         // The task may have changed after the orchestrator's state.
         let is_newer = task.meta.version > step.txn.read && task.meta.version < step.state.version;
-        let lacks_address = task.status.state == TaskState::New && !task.status.err.is_empty();
         let is_ready = (TaskState::Ready..=TaskState::Running).contains(&task.status.state);
-        is_newer || task.is_wanted() && (is_ready || lacks_address)
+        is_newer || task.is_wanted() && is_ready
     };
     if step.others_of_slot(stopped).iter().any(is_prepared) {
         return Ok(());

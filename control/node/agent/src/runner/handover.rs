@@ -1,5 +1,5 @@
 //! Delays the container of a task that needs something which its running predecessor still holds.
-use super::{Order, RunnerContext, Stop, stop_requested};
+use super::{Order, RunnerContext, Stop, is_stop_order, stop_requested};
 use shoal_model::{AssignedTask, Network, TaskState, binds::mounts_of, docker};
 use shoal_volumes::LOCAL;
 use std::time::Duration;
@@ -23,7 +23,7 @@ impl RunnerContext {
         let needs_address = is_here && assigned.networks.iter().any(Network::is_node_local);
         let needs_ports = is_here && !task.host_ports.is_empty();
         let needs_volume = mounts_of(&task.spec).iter().any(is_of_plugin);
-        if !needs_address && !needs_ports && !needs_volume {
+        if !needs_address && !needs_ports && !needs_volume && !task.lacks_addresses {
             return Ok(());
         }
         tracing::debug!(
@@ -32,6 +32,7 @@ impl RunnerContext {
             needs_address,
             needs_ports,
             needs_volume,
+            task.lacks_addresses,
             "creating the container only after its predecessor has ended"
         );
         self.report(&task.id, TaskState::Ready, "prepared", None, None);
@@ -52,6 +53,29 @@ impl RunnerContext {
     fn holds_network(&self, task: &str) -> bool {
         let has_ended = self.reports.get(task).is_some_and(|status| status.state.is_terminal());
         self.plane.netns_of(task).is_some() && !has_ended
+    }
+}
+
+/// Updates a task that was assigned before it had all of its addresses.
+pub(super) async fn wait_for_addresses(
+    assigned: &mut AssignedTask,
+    orders: &mut watch::Receiver<Order>,
+) -> Result<(), Stop> {
+    if !assigned.task.lacks_addresses {
+        return Ok(());
+    }
+    let is_decided = |order: &Order| {
+        is_stop_order(order) || matches!(order, Order::Assigned(new) if !new.task.lacks_addresses)
+    };
+    let order = orders.wait_for(is_decided).await.map(|order| order.clone());
+    match order {
+        Ok(Order::Assigned(new)) if new.task.is_wanted() => {
+            *assigned = *new;
+            Ok(())
+        }
+        Ok(_) => Err(Stop::Requested),
+        // The daemon ends, and cancels this runner.
+        Err(_) => std::future::pending().await,
     }
 }
 

@@ -226,16 +226,54 @@ fn a_mistyped_constraint_stops_nothing_even_if_the_nodes_change() {
     assert_eq!(fewest_serving(&mut world), 3);
 }
 
-#[test]
-fn in_a_full_subnet_the_successor_gets_the_old_address() {
+fn full_subnet() -> World {
     let mut world = three_nodes();
     world.network("small", "10.0.9.0/29");
-    world.service("web", 8, &["small"], |_| {});
+    world.network("wide", "10.0.8.0/24");
+    world.service("web", 8, &["small", "wide"], |_| {});
     world.run();
     let fitting = world.running("web").len();
     world.scale("web", i64::try_from(fitting).unwrap());
     world.run();
+    world
+}
+
+#[test]
+fn in_a_full_subnet_a_mistyped_tag_stops_nothing() {
+    let mut world = full_subnet();
+    let old = serving(&world);
     world.update("web");
+    fail_pulls(&mut world);
+    assert_eq!(status(&world).0, UpdateState::Paused);
+    assert_eq!(serving(&world), old);
+}
+
+#[test]
+fn in_a_full_subnet_the_successor_gets_the_old_address_before_other_tasks() {
+    let mut world = full_subnet();
+    let fitting = serving(&world).len();
+    world.service("other", 1, &["small"], |spec| {
+        spec.endpoint_spec = serde_json::from_str(r#"{"Mode": "dnsrr"}"#).unwrap();
+    });
+    world.run();
+    world.update("web");
+    assert_eq!(fewest_serving(&mut world), fitting - 1);
+    assert_eq!(status(&world).0, UpdateState::Completed);
+    for task in world.running("web") {
+        let networks = Vec::from_iter(task.networks.iter().map(|held| &held.network_id));
+        assert_eq!(networks, ["net-small", "net-wide"]);
+    }
+}
+
+#[test]
+fn an_older_node_gets_no_task_without_its_addresses() {
+    let mut world = full_subnet();
+    let fitting = serving(&world).len();
+    world.node("n4");
+    world.set_node("n4", |node| node.description.as_mut().unwrap().knows_handover = false);
+    world.update("web");
+    world.settle();
+    assert!(world.tasks("web").iter().all(|task| !task.lacks_addresses));
     assert_eq!(fewest_serving(&mut world), fitting - 1);
     assert_eq!(status(&world).0, UpdateState::Completed);
 }
