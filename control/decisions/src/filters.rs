@@ -2,6 +2,7 @@
 use crate::{
     constraints::{Constraint, architecture},
     generic::Generic,
+    port_swaps,
     spec::node_local_networks,
 };
 use shoal_model::{
@@ -146,7 +147,7 @@ impl Filters {
     }
 }
 
-/// A node's load without the task's predecessor, which ends before the task starts.
+/// A node's load without the task's predecessor and swapped ports, which are gone before it starts.
 pub(crate) fn load_for<'a>(
     state: &State,
     task: &Task,
@@ -157,6 +158,7 @@ pub(crate) fn load_for<'a>(
     let is_here = |old: &&Task| old.is_wanted() && old.occupied_node() == Some(&node.id);
     if let Some(old) = state.predecessor(task).filter(is_here) {
         load.to_mut().remove(old);
+        port_swaps::discount(state, old, load.to_mut());
     }
     load
 }

@@ -35,6 +35,7 @@ mod networks;
 mod orchestrator;
 mod own_ports;
 mod policy_gaps;
+mod port_swaps;
 mod ports;
 pub mod protection;
 #[cfg(test)]

@@ -11,11 +11,12 @@ use super::{
     slots::{Slots, live},
     updater::Settings,
 };
-use crate::{allocator::lacks_address_of, filters::knows_handover, volumes::has_data};
+use crate::{allocator::lacks_address_of, filters::knows_handover, port_swaps, volumes::has_data};
 use shoal_model::{
     NodeState, Service, Task, TaskState, UpdateStatus,
     bugs::{self, Bug},
 };
+use std::collections::BTreeSet;
 
 /// Whether the old task must have stopped before its successor starts.
 pub(super) fn stops_first(plan: &Plan<'_>, service: &Service, old: &Task) -> bool {
@@ -44,6 +45,14 @@ pub(super) fn dead_end(plan: &Plan<'_>, task: &Task) -> Option<&'static str> {
     if task.lacks_addresses && !knows_handover(node) {
         return Some("its node's version cannot add addresses later");
     }
+    let keeps_port = |holder: &Task| {
+        holder.is_wanted() && port_swaps::requests_port_of(plan.state, holder, task)
+    };
+    if task.desired == TaskState::Ready
+        && port_swaps::holders(plan.state, task).into_iter().any(keeps_port)
+    {
+        return Some("another service no longer gives up its port");
+    }
     None
 }
 
@@ -62,6 +71,8 @@ pub(super) fn stop_predecessors(plan: &mut Plan<'_>, service: &Service, slots: &
     // When a registry returns, the retries of many slots may be prepared at the same time.
     let switching = switching.iter().filter(|task| {
         task.spec_version == service.spec_version && task.status.state >= TaskState::Ready
+            // The other service may in turn wait for one of this service's slots.
+            && !port_swaps::holders(state, task).into_iter().any(Task::is_wanted)
     });
     let mut allowed = Settings::of(service).parallelism.saturating_sub(switching.count());
     let is_updating = service.update_status.as_ref().is_some_and(UpdateStatus::in_progress);
@@ -76,14 +87,36 @@ pub(super) fn stop_predecessors(plan: &mut Plan<'_>, service: &Service, slots: &
         if lacks_address_of(state, task, old) && plan.is_due(task.not_before) {
             plan.retire(old, "older nodes cannot prepare its successor without its address");
             allowed -= 1;
-        } else if is_prepared(plan, task) || bugs::active(Bug::StopUnprepared) {
+        } else if can_take_over(plan, task) || bugs::active(Bug::StopUnprepared) {
             plan.retire(old, "its successor is prepared");
             allowed -= 1;
         }
     }
 }
 
-/// Whether only its predecessor keeps the task from starting.
+/// Whether the task is prepared, and so are the successors of all tasks whose ports it waits for.
+fn can_take_over(plan: &mut Plan<'_>, task: &Task) -> bool {
+    let state = plan.state;
+    let mut seen = BTreeSet::from([&task.id]);
+    let mut open = vec![task];
+    while let Some(task) = open.pop() {
+        if !is_prepared(plan, task) {
+            return false;
+        }
+        for holder in port_swaps::holders(state, task).into_iter().filter(|old| old.is_wanted()) {
+            let successor = state
+                .tasks_of_service(&holder.service_id)
+                .find(|new| new.is_wanted() && is_successor(new, holder));
+            let Some(successor) = successor else { return false };
+            if seen.insert(&successor.id) {
+                open.push(successor);
+            }
+        }
+    }
+    true
+}
+
+/// Whether only older tasks keep the task from starting.
 fn is_prepared(plan: &mut Plan<'_>, task: &Task) -> bool {
     task.status.state == TaskState::Ready
         && plan.node_of(task).is_some_and(|node| node.status.state != NodeState::Down)

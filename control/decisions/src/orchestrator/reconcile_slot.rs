@@ -13,6 +13,7 @@ use super::{
     restart, slots,
     updater::Settings,
 };
+use crate::port_swaps;
 use shoal_model::{
     MadeBy, NodeState, Service, Task, TaskState, Timestamp, UpdateState, UpdateStatus,
     bugs::{self, Bug},
@@ -70,6 +71,7 @@ pub(super) fn reconcile_slot<'a>(
         restart(plan, service, slot_id, task, slot);
     } else if let Some(reason) = handover::dead_end(plan, task) {
         plan.retire(task, reason);
+        restart(plan, service, slot_id, task, slot);
     } else if !is_current {
         let running = live.iter().any(|t| t.status.state == TaskState::Running);
         return Some(Outdated { slot_id, running, overlaps: false });
@@ -302,7 +304,10 @@ impl Plan<'_> {
     }
 
     fn may_start(&mut self, task: &Task, slot: &[&Task]) -> bool {
-        if self.state.awaits_handover(task) || task.lacks_addresses {
+        if self.state.awaits_handover(task)
+            || task.lacks_addresses
+            || !port_swaps::holders(self.state, task).is_empty()
+        {
             return false;
         }
         let is_stopping = |t: &Task| {

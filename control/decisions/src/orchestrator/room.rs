@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     filters::{Filters, Refusal},
+    port_swaps,
     stale_nodes::reason_in,
     volumes::{Placement, Volumes},
 };
@@ -102,6 +103,9 @@ fn room(state: &State, new: &Task, old: &Task) -> Room {
         for task in staying {
             load.add(task);
             replicas += u64::from(task.service_id == new.service_id);
+        }
+        if let Some(leaving) = leaving {
+            port_swaps::discount(state, leaving, &mut load);
         }
         filters.refusal(node, &load, || replicas)
     };

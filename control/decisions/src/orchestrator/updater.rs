@@ -21,7 +21,7 @@ use super::{
     revision, room,
     slots::{Slots, live},
 };
-use crate::{spec::nanos, stale_nodes::with_reason};
+use crate::{port_swaps, spec::nanos, stale_nodes::with_reason};
 use shoal_model::{
     MadeBy, Service, Task, TaskState, Timestamp, UpdateFailure, UpdateState, UpdateStatus,
     bugs::{self, Bug},
@@ -242,8 +242,13 @@ fn continue_update<'a>(
         }
         return;
     }
-    // Idle slots come first, because no client uses them.
-    left.sort_by_key(|o| (o.running, o.slot_id));
+    // Idle slots come first, because no client uses them. Services that swap ports go through the
+    // nodes in the same order, or each could wait for the other on a different node.
+    left.sort_by_cached_key(|slot| {
+        let swapping =
+            live(&slots[&slot.slot_id]).find(|old| port_swaps::gives_up_port(plan.state, old));
+        (slot.running, swapping.and_then(Task::occupied_node), slot.slot_id)
+    });
     let more = usize::from(bugs::active(Bug::ExceedParallelism));
     let room = settings.parallelism.saturating_sub(under_way).saturating_add(more);
     let on_trial = match status.state {

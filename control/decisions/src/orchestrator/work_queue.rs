@@ -1,8 +1,8 @@
 //! Queue of the nodes and services to reconcile, with their due times.
 use super::{rebalance, room, slots};
-use crate::{stale_nodes::update_waits, volumes::is_missing};
+use crate::{port_swaps, stale_nodes::update_waits, volumes::is_missing};
 use shoal_model::{
-    Mode, ObjectKind, PlacementGroup, Service, State, Timestamp,
+    Mode, ObjectKind, PlacementGroup, Service, State, Task, Timestamp,
     bugs::{self, Bug},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +56,8 @@ pub(super) struct WorkQueue {
     global: BTreeSet<String>,
     /// Services whose update waits for a daemon, or may wait for room.
     held: BTreeSet<String>,
+    /// Tasks that wait for a port of another service's task.
+    swapping: BTreeSet<String>,
     /// Services with rebalancing.
     rebalanced: BTreeSet<String>,
     /// Services of placement groups, which each call looks at.
@@ -78,6 +80,9 @@ impl WorkQueue {
         self.rebalancing |= !touched.is_empty();
         if !touched.is_empty() {
             self.services.extend(self.held.iter().cloned());
+            for id in std::mem::take(&mut self.swapping) {
+                self.touch_task(state, &id);
+            }
         }
         let is_removed = |(kind, id): &(ObjectKind, &str)| state.version_of(*kind, id).is_none();
         let mut holders = touched
@@ -111,6 +116,7 @@ impl WorkQueue {
         };
         self.all_nodes = state.nodes_with_tasks().map(str::to_owned).collect();
         state.nodes.keys().for_each(|id| self.note_claims(state, id));
+        state.tasks.values().for_each(|task| self.note_swap(state, task));
         self.all_nodes.extend(self.claiming.iter().cloned());
         self.all_services = state.services_with_tasks().map(str::to_owned).collect();
         self.all_services.extend(state.services.keys().map(str::to_owned));
@@ -121,8 +127,15 @@ impl WorkQueue {
         // The removal of a task also records its service as changed.
         let Some(task) = state.tasks.get(id) else { return };
         insert(&mut self.services, &task.service_id);
+        self.note_swap(state, task);
         if slots::is_live(task) && !task.status.state.is_terminal() && task.node_id.is_some() {
             insert(&mut self.changed_tasks, id);
+        }
+    }
+
+    fn note_swap(&mut self, state: &State, task: &Task) {
+        if !port_swaps::holders(state, task).is_empty() {
+            insert(&mut self.swapping, &task.id);
         }
     }
 

@@ -1,5 +1,5 @@
 //! At the end the cluster is in the requested state on all hosts.
-use super::{capacity, global, may_be_current, secrets, slot_of, slots, tasks_by_slot};
+use super::{capacity, global, host_ports, may_be_current, secrets, slot_of, slots, tasks_by_slot};
 use crate::{
     node::{ContainerState, Image},
     world::World,
@@ -163,7 +163,7 @@ fn slot_is_healthy(state: &State, tasks: &[&Task]) -> Result<(), String> {
         [task] => task_is_healthy(state, task),
         // The update is stuck, and the old task continues.
         [a, b] => {
-            let waits = |t: &Task| t.status.state < TaskState::Assigned;
+            let waits = |t: &Task| t.status.state < TaskState::Assigned || is_swapping(state, t);
             if !(waits(a) || waits(b)) {
                 return Err("it has two tasks".to_owned());
             }
@@ -172,6 +172,16 @@ fn slot_is_healthy(state: &State, tasks: &[&Task]) -> Result<(), String> {
         }
         _ => Err(format!("it has {} tasks", wanted.len())),
     }
+}
+
+/// Whether the task waits for a port of a service whose own update has no prepared task.
+fn is_swapping(state: &State, task: &Task) -> bool {
+    state.tasks.values().any(|holder| {
+        let is_prepared = |new: &Task| {
+            new.replaces.as_deref() == Some(&holder.id) && new.status.state == TaskState::Ready
+        };
+        host_ports::waits_for_port(task, holder) && !state.tasks.values().any(is_prepared)
+    })
 }
 
 fn image(task: &Task) -> Image {
@@ -186,6 +196,7 @@ fn task_is_healthy(state: &State, task: &Task) -> Result<(), String> {
     match task.status.state {
         TaskState::Running if task.desired == TaskState::Running => Ok(()),
         TaskState::New if !task.status.err.is_empty() => Ok(()),
+        TaskState::Ready if is_swapping(state, task) => Ok(()),
         TaskState::Pending => {
             let could = |n: &&Node| {
                 task.node_id.as_ref().is_none_or(|own| *own == n.id)

@@ -1,4 +1,4 @@
-//! Only one task that has not ended has a `host` port of a node, apart from its waiting successor.
+//! Only one task that has not ended has a `host` port of a node, apart from a waiting successor.
 //! Tasks have the ports that their service requests.
 use super::{Invariant, Step, Verdict, task_slots::take_turns};
 use shoal_model::{State, Task, TaskState, docker};
@@ -13,6 +13,12 @@ impl Invariant for HostPorts {
 
     fn applied(&mut self, step: &Step<'_>) -> Verdict {
         for (old, task) in step.tasks_put() {
+            if let Some(old) = old.filter(|_| task.desired == TaskState::Running)
+                && let Some(node) = old.occupied_node()
+                && step.state.tasks_of_node(node).any(|holder| waits_for_port(old, holder))
+            {
+                return Err(format!("{} is to run before its port is free", task.id));
+            }
             let assigned = old.is_some_and(|o| o.status.state < TaskState::Assigned)
                 && task.status.state == TaskState::Assigned;
             let Some(node) = task.node_id.as_deref().filter(|_| assigned) else { continue };
@@ -29,6 +35,8 @@ impl Invariant for HostPorts {
                 for port in other.host_ports.iter().filter_map(|p| p.taken()) {
                     if let Some(first) = holders.insert(port, other)
                         && !take_turns(first, other)
+                        && !waits_for_port(first, other)
+                        && !waits_for_port(other, first)
                     {
                         return Err(format!(
                             "port {} of {node} is taken by {} and by {}",
@@ -40,6 +48,18 @@ impl Invariant for HostPorts {
         }
         Ok(())
     }
+}
+
+/// Whether a successor may not start yet, and a task of another service has its port.
+pub(super) fn waits_for_port(task: &Task, holder: &Task) -> bool {
+    let mut ports = task.host_ports.iter().filter_map(|port| port.taken());
+    task.replaces.is_some()
+        && task.desired != TaskState::Running
+        && task.status.state <= TaskState::Ready
+        && task.service_id != holder.service_id
+        && task.node_id == holder.node_id
+        && is_seated(holder)
+        && ports.any(|port| holder.host_ports.iter().any(|held| held.taken() == Some(port)))
 }
 
 /// Whether it uses resources of its node.

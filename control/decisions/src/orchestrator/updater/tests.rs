@@ -10,6 +10,7 @@ use shoal_model::{
 };
 
 mod handover;
+mod port_swaps;
 mod rollback;
 mod room;
 mod start_first;

@@ -21,7 +21,8 @@ impl RunnerContext {
         let is_here = self.plane.netns_of(predecessor).is_some();
         // Such a network may have only one address for the service.
         let needs_address = is_here && assigned.networks.iter().any(Network::is_node_local);
-        let needs_ports = is_here && !task.host_ports.is_empty();
+        // In a swap, a task of another service has them.
+        let needs_ports = !task.host_ports.is_empty();
         let needs_volume = mounts_of(&task.spec).iter().any(is_of_plugin);
         if !needs_address && !needs_ports && !needs_volume && !task.lacks_addresses {
             return Ok(());
