@@ -17,7 +17,7 @@ use shoal_model::{
     TaskState, TaskStatus, TaskTimes, Timestamp, TrustedSubnets, attachments,
     bugs::{self, Bug},
     checks::SECOND_VIPS_OPTION,
-    needs, node_options, stack_in,
+    docker, needs, node_options, stack_in,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -166,7 +166,7 @@ pub(crate) fn assigned_task(state: &State, task: &Task) -> AssignedTask {
             .cloned()
             .collect(),
         registry_auth: registry_auth(service, task).cloned(),
-        image_id: service.and_then(|service| service.image_id.clone()),
+        image_id: image_id(service, task).cloned(),
         own_volumes: service.map(|service| own_volumes(service, task)).unwrap_or_default(),
     }
 }
@@ -178,7 +178,37 @@ fn end_of(status: &TaskStatus) -> Option<(Timestamp, &str, &str)> {
 
 /// Credentials for a task's image, as long as its node may have to pull it.
 fn registry_auth<'a>(service: Option<&'a Service>, task: &Task) -> Option<&'a Content> {
-    service.filter(|_| task.status.state < TaskState::Running)?.registry_auth.as_ref()
+    let service = service.filter(|_| task.status.state < TaskState::Running)?;
+    // A task of an earlier version must not send one registry's login to another.
+    let shares_registry = |spec: &docker::ServiceSpec| {
+        spec.task_template.as_ref().map(registry_of) == Some(registry_of(&task.spec))
+    };
+    if task.spec_version == service.spec_version || shares_registry(&service.spec) {
+        service.registry_auth.as_ref()
+    } else if service.previous_spec.as_ref().is_some_and(shares_registry) {
+        service.previous_registry_auth.as_ref()
+    } else {
+        None
+    }
+}
+
+/// The first component of the image's path: its registry, or its account on Docker Hub.
+fn registry_of(template: &docker::TaskSpec) -> Option<&str> {
+    let image = template.container_spec.as_ref()?.image.as_ref()?;
+    image.split_once('/').map(|(registry, _)| registry)
+}
+
+/// The image that the managers chose for the task's version, if they still know it.
+fn image_id<'a>(service: Option<&'a Service>, task: &Task) -> Option<&'a String> {
+    let service = service?;
+    let version = task.spec_version;
+    if version == service.spec_version || service.placement_versions.contains(&version) {
+        service.image_id.as_ref()
+    } else if version == service.previous_spec_version {
+        service.previous_image_id.as_ref()
+    } else {
+        None
+    }
 }
 
 /// Name of a task's service. If the service was removed, it is taken from the task's name: names
@@ -225,7 +255,7 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
     let on: Vec<(&str, u64)> = on.map(|n| (n.id.as_str(), n.meta.version)).collect();
     let of_task = (service_id, slot, node_id, spec_version, name, desired, known, networks);
     let of_job = (made_by, job_iteration, assigned_generic_resources, host_ports, host_addresses);
-    let image = service.and_then(|service| service.image_id.as_ref());
+    let image = image_id(service, task);
     let of_others = (service_name(service, name), labels, on, registry_auth(service, task), image);
     let volumes = service.map(|service| own_volumes(service, task));
     let mut hasher = Hashing(DefaultHasher::new());

@@ -12,6 +12,7 @@ mod global;
 mod handover;
 mod jobs;
 mod orphans;
+mod paused;
 mod plan;
 mod probation;
 mod reaper;

@@ -158,8 +158,23 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn create(&mut self, service: &Service, new: NewTask<'_>) {
-        let id = (self.new_id)();
         let spec = self.template(service);
+        self.create_from(service, spec, service.spec_version, new);
+    }
+
+    /// Creates a task with the specification of an earlier one.
+    pub(super) fn create_like(&mut self, service: &Service, earlier: &Task, new: NewTask<'_>) {
+        self.create_from(service, Arc::clone(&earlier.spec), earlier.spec_version, new);
+    }
+
+    fn create_from(
+        &mut self,
+        service: &Service,
+        spec: Arc<docker::TaskSpec>,
+        spec_version: u64,
+        new: NewTask<'_>,
+    ) {
+        let id = (self.new_id)();
         let (slot, node, slot_name) = match new.slot_id {
             SlotId::Slot(slot) => (slot, new.node, slot.to_string()),
             SlotId::Node(node) => (0, Some(node), node.to_owned()),
@@ -172,7 +187,7 @@ impl<'a> Plan<'a> {
             slot,
             node_id: node.map(str::to_owned),
             spec,
-            spec_version: service.spec_version,
+            spec_version,
             desired: new.desired,
             not_before: new.not_before,
             status: TaskStatus {

@@ -7,7 +7,7 @@
 //! waits (`Ready`), its delay over and its predecessor stopped, or after 60 s ──▶ `Running`
 //! ```
 use super::{
-    handover,
+    handover, paused,
     plan::{NewTask, Plan, SlotId},
     probation::is_unproven,
     restart, slots,
@@ -47,6 +47,9 @@ pub(super) fn reconcile_slot<'a>(
     slot_id: SlotId<'a>,
     slot: &[&'a Task],
 ) -> Option<Outdated<'a>> {
+    if paused::restart_old_task(plan, service, slot_id, slot) {
+        return None;
+    }
     let mut live: Vec<&Task> = slots::live(slot).collect();
     if live.len() > 1 && plan.move_failed(live[0]) {
         plan.cancel_move(live.remove(0));

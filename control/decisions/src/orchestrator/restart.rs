@@ -45,8 +45,18 @@ pub(super) fn successor<'a>(
     slot_id: SlotId<'a>,
     not_before: Timestamp,
 ) -> NewTask<'a> {
-    let before = if last.spec_version == service.spec_version { last.restarts } else { 0 };
-    let fails = last.spec_version == service.spec_version && ended_by_itself(last);
+    successor_of_version(service.spec_version, last, slot_id, not_before)
+}
+
+/// The same for a successor that gets this version of the specification.
+pub(super) fn successor_of_version<'a>(
+    spec_version: u64,
+    last: &Task,
+    slot_id: SlotId<'a>,
+    not_before: Timestamp,
+) -> NewTask<'a> {
+    let before = if last.spec_version == spec_version { last.restarts } else { 0 };
+    let fails = last.spec_version == spec_version && ended_by_itself(last);
     let failing_since = last.failing_since().filter(|_| fails);
     if last.times.stopped_for_move && !fails || has_lost_network(last) {
         // A move uses up none of the restart policy's attempts.

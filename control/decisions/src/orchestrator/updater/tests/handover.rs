@@ -291,3 +291,62 @@ fn no_task_waits_for_a_handover_that_an_older_manager_would_misread() {
     fewest_serving(&mut world);
     assert_eq!(status(&world).0, UpdateState::Completed);
 }
+
+#[test]
+fn a_task_that_exits_during_a_paused_update_restarts_with_its_own_specification() {
+    for (case, mut world) in all_cases().into_iter().enumerate() {
+        world.set_service("web", |service| service.image_id = Some("good".to_owned()));
+        world.update("web");
+        world.set_service("web", |service| service.image_id = Some("broken".to_owned()));
+        fail_pulls(&mut world);
+        for restarts in 1..3 {
+            world.pass(1_000);
+            world.end(&serving(&world)[0], TaskState::Failed);
+            world.run();
+            assert!(serving(&world).is_empty(), "case {case}: the restart delay applies");
+            world.pass(5_000);
+            world.run();
+            let task = world.running("web")[0];
+            assert_eq!((is_new(task), task.restarts), (false, restarts), "case {case}");
+            let assigned = crate::assignment::assigned_task(&world.state, task);
+            assert_eq!(assigned.image_id.as_deref(), Some("good"));
+        }
+        world.update("web");
+        fewest_serving(&mut world);
+        assert_eq!(status(&world).0, UpdateState::Completed, "case {case}");
+        assert!(is_new(world.running("web")[0]));
+    }
+}
+
+#[test]
+fn a_node_that_is_lost_during_a_paused_update_costs_no_replica() {
+    for node in ["n1", "n2", "n3"] {
+        let mut world = service(3, |_| {});
+        world.update("web");
+        fail_pulls(&mut world);
+        world.pass(1);
+        world.lose(node);
+        world.run();
+        assert_eq!(world.running("web").iter().filter(|task| !is_new(task)).count(), 3, "{node}");
+    }
+}
+
+#[test]
+fn a_task_of_an_earlier_version_gets_only_the_login_for_its_own_registry() {
+    let mut world = service(1, |_| {});
+    let deploy = |world: &mut World, registry: &str| {
+        world.revise("web", Revision::Tasks, |spec| {
+            let container = spec.task_template.as_mut().unwrap().container_spec.as_mut().unwrap();
+            container.image = Some(format!("{registry}/web:1"));
+        });
+        let login = registry.as_bytes().to_vec();
+        world.set_service("web", |service| service.registry_auth = Some(login.into()));
+    };
+    deploy(&mut world, "a.example");
+    let task = made(&mut world);
+    let login = |world: &World| crate::assignment::assigned_task(&world.state, &task).registry_auth;
+    deploy(&mut world, "b.example");
+    assert_eq!(login(&world).unwrap().bytes(), b"a.example");
+    deploy(&mut world, "c.example");
+    assert!(login(&world).is_none());
+}
