@@ -84,10 +84,7 @@ async fn create(
     let mut warnings = params::warnings(&unknown, &PARAMETERS);
     warnings.extend(ctx.read(|state| ignored_options(state, &spec))?);
     warnings.extend(ignored_swappiness(&spec, super::system::has_cgroup_v2()));
-    warnings.extend(
-        ctx.read(|state| small_canary(&spec, |name| Some(&state.service_named(name)?.spec)))?,
-    );
-    warnings.extend(missing_services(&ctx, &spec)?);
+    warnings.extend(about_other_services(&ctx, &spec, &params)?);
     warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
     warnings.extend(ctx.read(|state| ports_unreachable(state, &spec))?);
     warnings.extend(ports_kept(&ctx.daemon.hostname, &ctx.containers.published_ports(), &spec));
@@ -176,40 +173,60 @@ fn unless_empty(warnings: Vec<String>) -> Option<Vec<String>> {
 /// Query parameters that dockerode also writes into the specification.
 const PARAMETERS: [&str; 4] = ["version", "registryAuthFrom", "rollback", "authconfig"];
 
-/// Warnings about labels that name a service that does not exist. This is allowed, but may be a
-/// mistake.
-fn missing_services(ctx: &ApiContext, spec: &docker::ServiceSpec) -> Result<Vec<String>, ApiError> {
-    // Invalid labels are refused later, by name.
-    let options = ServiceOptions::parse(spec.labels.iter().flatten()).unwrap_or_default();
+fn about_other_services(
+    ctx: &ApiContext,
+    spec: &docker::ServiceSpec,
+    params: &Params,
+) -> Result<Vec<String>, ApiError> {
+    let pending =
+        Vec::from_iter(params.get("pending").into_iter().flat_map(|list| list.split(',')));
     Ok(ctx.read(|state| {
-        let exists =
-            |name| options.candidates(name).any(|name| state.service_named(&name).is_some());
-        let missing = options.named().filter(|(_, name)| !exists(name));
-        let text = |(label, name)| {
-            format!(
+        reference_warnings(spec, &pending, |name| Some(&state.service_named(name)?.spec))
+    })?)
+}
+
+/// Warnings about the services that labels name. The same deployment is about to create or update
+/// the `pending` services, so their present state is no reason for a warning.
+fn reference_warnings<'a>(
+    spec: &docker::ServiceSpec,
+    pending: &[&str],
+    named: impl Fn(&str) -> Option<&'a docker::ServiceSpec>,
+) -> Vec<String> {
+    // Invalid labels are rejected later, by name.
+    let Ok(options) = ServiceOptions::parse(spec.labels.iter().flatten()) else {
+        return Vec::new();
+    };
+    let is_pending = |name: &str| {
+        let mut candidates = options.candidates(name);
+        candidates.any(|full| pending.contains(&full.as_str()) || spec.name == Some(full))
+    };
+    let find = |name: &str| options.candidates(name).find_map(|full| named(&full));
+    let mut warnings = Vec::new();
+    for (label, name) in BTreeSet::from_iter(options.named()) {
+        if !is_pending(name) && find(name).is_none() {
+            warnings.push(format!(
                 "label {label} names service {name}, which does not exist: it has no effect until \
                  the service is created"
-            )
-        };
-        let by_header = options.canary.iter().filter(|canary| canary.header.is_some());
-        let of = by_header.filter_map(|canary| {
-            options.candidates(&canary.of).find_map(|name| state.service_named(&name))
-        });
-        let has_ports = |labels: &HashMap<String, String>| {
-            labels
-                .keys()
-                .any(|label| label == HTTP_PORTS_LABEL || shoal_labels::asks_for_route(label))
-        };
-        let without_ports =
-            of.filter(|of| !of.spec.labels.as_ref().is_some_and(has_ports)).map(|of| {
-                format!(
-                    "label {CANARY_HEADER} has no effect until service {} has \
-                 a route or the label {HTTP_PORTS_LABEL}",
-                    of.name()
-                )
-            });
-        missing.map(text).chain(without_ports).collect()
-    })?)
+            ));
+        }
+    }
+    if let Some(canary) = &options.canary
+        && !is_pending(&canary.of)
+        && let Some(main) = find(&canary.of)
+    {
+        warnings.extend(small_canary(spec, &named));
+        let mut labels = main.labels.iter().flat_map(HashMap::keys);
+        let is_proxied =
+            labels.any(|label| label == HTTP_PORTS_LABEL || shoal_labels::asks_for_route(label));
+        if canary.header.is_some() && !is_proxied {
+            warnings.push(format!(
+                "label {CANARY_HEADER} has no effect until service {} has a route or the label \
+                 {HTTP_PORTS_LABEL}",
+                main.name.as_ref().unwrap_or(&canary.of)
+            ));
+        }
+    }
+    warnings
 }
 
 /// Warnings about driver options of a service's networks that have no effect, as in Docker.
@@ -308,10 +325,7 @@ async fn update(
             ctx.read(|state| shoal_decisions::check_fixed_addresses(state, &spec).err())?;
         warnings.extend(lacking.map(|error| format!("{error}: {}", error.remedy())));
         warnings.extend(ignored_swappiness(&spec, super::system::has_cgroup_v2()));
-        warnings.extend(
-            ctx.read(|state| small_canary(&spec, |name| Some(&state.service_named(name)?.spec)))?,
-        );
-        warnings.extend(missing_services(&ctx, &spec)?);
+        warnings.extend(about_other_services(&ctx, &spec, &params)?);
         warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
         warnings.extend(ctx.read(|state| ports_unreachable(state, &spec))?);
         warnings.extend(ports_kept(&ctx.daemon.hostname, &ctx.containers.published_ports(), &spec));
@@ -498,6 +512,33 @@ mod tests {
             small_canary(&canary, |name| (name == "web").then_some(&stable)).is_some()
         };
         assert_eq!([warns(1, "50"), warns(1, "20"), warns(3, "50")], [true, false, false]);
+    }
+
+    fn api_of_shop(mut labels: serde_json::Value) -> docker::ServiceSpec {
+        labels["com.docker.stack.namespace"] = "shop".into();
+        let labels = serde_json::from_value(labels).unwrap();
+        docker::ServiceSpec { labels, ..spec("shop_api", 1, "v1") }
+    }
+
+    #[test]
+    fn a_policy_may_name_its_own_service_and_a_pending_one_but_a_typo_gets_one_warning() {
+        let api = api_of_shop(json!({"shoal.policy.allow-from": "api,web,wbe:80,wbe:81"}));
+        let warnings = reference_warnings(&api, &["shop_web"], |_| None);
+        assert!(matches!(&warnings[..], [only] if only.contains("service wbe,")), "{warnings:?}");
+        assert_eq!(reference_warnings(&api, &["blog_web"], |_| None).len(), 2);
+    }
+
+    #[test]
+    fn a_canary_is_not_compared_with_a_service_that_is_about_to_change() {
+        let canary = api_of_shop(json!({
+            "shoal.lb.canary-of": "web",
+            "shoal.lb.canary-weight": "50",
+            "shoal.lb.canary-header": "X-Canary=yes",
+        }));
+        let main = docker::ServiceSpec { labels: None, ..spec("shop_web", 10, "v1") };
+        assert_eq!(reference_warnings(&canary, &[], |_| Some(&main)).len(), 2);
+        assert!(reference_warnings(&canary, &["shop_web"], |_| Some(&main)).is_empty());
+        assert!(reference_warnings(&canary, &["shop_web"], |_| None).is_empty());
     }
 
     #[test]

@@ -11,6 +11,7 @@ use crate::{
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
+use shoal_model::ServiceOptions;
 use shoal_stackfile::{IMAGE, Stack};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,8 +38,10 @@ pub(crate) async fn run(client: &Client, deploy: Deploy) -> CliResult<()> {
     files(client, "secrets", &stack.secrets, &secrets).await?;
     networks(client, &stack).await?;
     let ids = file_ids::read(client).await?;
-    for spec in stack.services.into_values() {
-        service(client, file_ids::set(spec, &ids), deploy.with_registry_auth, None).await?;
+    let names = Vec::from_iter(stack.services.values().map(|spec| at(spec, "/Name")));
+    for (index, spec) in stack.services.values().enumerate() {
+        let spec = file_ids::set(spec.clone(), &ids);
+        service(client, spec, &names[index..], deploy.with_registry_auth, None).await?;
     }
     Ok(())
 }
@@ -125,17 +128,19 @@ pub(crate) async fn networks(client: &Client, stack: &Stack) -> CliResult<()> {
     Ok(())
 }
 
-/// Creates or updates a service. Without `resolve` its image is taken as it is.
+/// Creates or updates a service. Without `resolve` its image is taken as it is. `pending` has the
+/// names of the services that this deployment has not sent yet.
 pub(crate) async fn service(
     client: &Client,
     mut spec: Value,
+    pending: &[&str],
     with_login: bool,
     resolve: Option<ResolveImage>,
 ) -> CliResult<()> {
     file_ids::check(&spec).map_err(CliError::usage)?;
     let name = at(&spec, "/Name").to_owned();
     let present: CliResult<Value> = client.get(&format!("/services/{}", escape(&name))).await;
-    let (path, present) = match present {
+    let (mut path, present) = match present {
         Ok(service) => {
             let (id, version) = (at(&service, "/ID"), number(&service, "/Version/Index"));
             println!("Updating service {name} (id: {id})");
@@ -147,12 +152,29 @@ pub(crate) async fn service(
         }
         Err(error) => return Err(error),
     };
+    let pending = named_by_labels(&spec, pending);
+    if !pending.is_empty() {
+        let separator = if present.is_some() { '&' } else { '?' };
+        path = format!("{path}{separator}pending={}", escape(&pending.join(",")));
+    }
     let login = complete(client, &mut spec, present.as_ref(), with_login, resolve).await?;
     let answer = client.post_with(&path, &spec, login.as_deref()).await?;
     for warning in list(&answer, "/Warnings").iter().filter_map(Value::as_str) {
         eprintln!("{warning}");
     }
     Ok(())
+}
+
+/// Selects the services that the labels of `spec` name, since a large stack would not fit in a URL.
+fn named_by_labels<'a>(spec: &Value, services: &[&'a str]) -> Vec<&'a str> {
+    let labels = serde_json::from_value::<BTreeMap<String, String>>(spec["Labels"].clone());
+    // The daemon reports invalid labels.
+    let Some(options) = labels.ok().and_then(|labels| ServiceOptions::parse(labels.iter()).ok())
+    else {
+        return Vec::new();
+    };
+    let named = BTreeSet::from_iter(options.named().flat_map(|(_, name)| options.candidates(name)));
+    services.iter().copied().filter(|name| named.contains(*name)).collect()
 }
 
 /// Pins the image of a specification, and adds what it keeps of the `present` service. Returns the

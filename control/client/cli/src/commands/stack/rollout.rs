@@ -119,7 +119,12 @@ impl Rollout<'_> {
                 println!("Service {name} is up to date");
             } else {
                 let (with_login, resolve) = (args.with_registry_auth, self.plan.resolve(spec));
-                bundle::service(self.client, spec.clone(), with_login, resolve).await?;
+                let unsent = stack
+                    .services
+                    .iter()
+                    .filter(|(other, _)| !self.sent.contains_key(other.as_str()));
+                let pending = Vec::from_iter(unsent.map(|(_, other)| at(other, "/Name")));
+                bundle::service(self.client, spec.clone(), &pending, with_login, resolve).await?;
             }
             self.sent.insert(short, Standing::new(stack.has_to_end(short)));
         }
