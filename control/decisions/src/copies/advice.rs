@@ -3,7 +3,10 @@ use super::{
     kept,
     listing::{list, located, of_kept},
 };
-use crate::{standby::Reports, utc};
+use crate::{
+    standby::{Reports, live_pairs},
+    utc,
+};
 use shoal_common::kept_volumes::Reason;
 use shoal_model::{
     State, Timestamp, VolumeClaim,
@@ -27,6 +30,19 @@ pub(crate) fn advice(state: &State, volume: &str) -> Option<String> {
         ways.push(format!("use the backup of {}: `shoal backup restore {volume}`", utc(time)));
     }
     Some(ways.join(", or "))
+}
+
+/// The advice while a working standby is taking over all of these volumes.
+pub(crate) fn during_takeover(state: &State, volumes: &[String]) -> Option<String> {
+    let volume = volumes.first()?;
+    let pair = live_pairs(state).into_iter().find(|pair| {
+        pair.takeover.is_some() && volumes.iter().all(|name| pair.volumes.contains(name))
+    })?;
+    let standby = state.nodes.get(&pair.standby).filter(|node| node.is_alive())?.hostname();
+    Some(format!(
+        "wait for the takeover by {standby}; if it does not complete, recover from the newest \
+         copy: `shoal volume recover {volume}`"
+    ))
 }
 
 /// Where the content is now that a node had when it stopped being the writer at this time.

@@ -205,9 +205,10 @@ fn takeover_due(
         "the volume is unreachable on {writer}; {standby} has a copy of {time}, and {next}"
     );
     let volume = pair.volumes.first()?;
+    let first = if severity == Severity::Notice { "wait for the takeover, or " } else { "" };
     let remedy = format!(
-        "list its copies and recover from the newest: `shoal volume recover {volume}`, or use this \
-         one: `shoal volume takeover {volume}`; only bringing {writer} back saves the later writes"
+        "{first}list its copies and recover from the newest: `shoal volume recover {volume}`, or use \
+         this one: `shoal volume takeover {volume}`; only bringing {writer} back saves the later writes"
     );
     Some(Finding { severity, ..warning(Fault::TakeoverDue, &pair.volumes, what, &remedy) })
 }

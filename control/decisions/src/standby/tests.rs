@@ -106,6 +106,29 @@ fn a_copy_that_is_too_old_is_a_finding_and_does_not_take_over() {
 }
 
 #[test]
+fn waiting_is_the_first_advice_only_while_a_takeover_is_under_way() {
+    let advises_waiting = |world: &World, reports: &Reports, fault: Fault| {
+        let health = crate::HealthReports::new();
+        let mut all = crate::cluster_status(&world.state, &health, world.now).findings;
+        all.extend(findings(&world.state, reports, world.now));
+        let found = all.iter().find(|finding| finding.fault == fault).unwrap();
+        found.remedy.starts_with("wait for the takeover") && !found.remedy.contains("start-empty")
+    };
+    for labels in [AUTOMATIC, "shoal.standby=1m"] {
+        let (mut world, pair, reports) = paired(labels);
+        world.lose("n1");
+        planned(&mut world, &reports);
+        world.pass(120_000);
+        world.run();
+        for fault in [Fault::VolumeUnavailable, Fault::TakeoverDue] {
+            assert_eq!(advises_waiting(&world, &reports, fault), labels == AUTOMATIC, "{labels}");
+        }
+        world.lose(&pair.standby);
+        assert!(!advises_waiting(&world, &reports, Fault::VolumeUnavailable));
+    }
+}
+
+#[test]
 fn a_host_that_was_shut_down_gets_ten_minutes_to_come_back() {
     let (mut world, _, reports) = paired(AUTOMATIC);
     world.lose("n1");

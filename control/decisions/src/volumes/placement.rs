@@ -319,6 +319,9 @@ impl<'a> Volumes<'a> {
     }
 
     fn wait_for(&self, what: String, back: &str, volumes: &[String], without: &[&Node]) -> Wait {
+        if let Some(remedy) = crate::copies::during_takeover(self.state, volumes) {
+            return Wait { what, remedy };
+        }
         if let Some(path) = volumes.iter().find(|name| is_host_path(name)) {
             let remedy = format!(
                 "{back}, or copy the path to another node and continue there: `shoal volume use {} NODE`",
