@@ -97,7 +97,7 @@ impl Browser {
 
     /// The value of a script in the page.
     pub(crate) fn evaluate(&mut self, script: &str) -> anyhow::Result<Value> {
-        let question = json!({ "expression": script, "returnByValue": true, "userGesture": true });
+        let question = json!({ "expression": script, "returnByValue": true, "userGesture": true, "awaitPromise": true });
         let mut answer = self.call("Runtime.evaluate", question)?;
         ensure!(answer["exceptionDetails"].is_null(), "{}", answer["exceptionDetails"]);
         Ok(answer["result"]["value"].take())
@@ -190,6 +190,7 @@ fn a_browser_shows_a_shop_in_all_views_and_leads_to_its_dead_database() {
     let mut browser = Browser::open(&program, node, &files, &url).unwrap();
     the_service_has_its_log_in_order_and_its_texts_as_texts(&mut browser);
     the_views_show_the_healthy_shop(&mut browser);
+    assert_eq!(browser.evaluate(include_str!("ui/outages.js")).unwrap(), json!([]));
 
     a_volume_has_its_standby_and_its_backup(&mut browser, node);
 
@@ -243,6 +244,10 @@ fn the_views_show_the_healthy_shop(browser: &mut Browser) {
             r"/^valid\s+own CA, ends in/.test(cell('routes', 'shop.internal', 'Certificate'))",
         ),
         ("volumes", "cell('volumes', 'shop_rows', 'Node') === 'node2'"),
+        (
+            "service/shop_db",
+            "text('#mounts').includes('/data\tvolume\tshop_rows\twritable\tnode2')",
+        ),
         ("schedules", "cell('schedules', 'shop_report', 'Next run').startsWith('in ')"),
         ("stacks", "cell('stacks', 'shop', 'Tasks') === '5/5'"),
         ("stack/shop", "line('shop_buyer', 'shop_web').textContent.includes('http')"),

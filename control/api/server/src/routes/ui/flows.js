@@ -11,7 +11,7 @@ const MAX_PORTS = 4;
 // A container chooses the names and addresses outside the cluster, so they get only so many of the pairs.
 const MAX_OUTSIDE_PAIRS = 200;
 // Drops by which a connection fails. Others are of packets that are late, or are sent again.
-const FATAL = ['no_backend', 'no_endpoint', 'no_port', ...ON_PURPOSE];
+const FATAL = ['no_backend', 'no_endpoint', 'no_port', 'waiting', ...ON_PURPOSE];
 
 // The HTTP proxy is no box of its own: its connections are those of clients outside.
 const PROXY = 'shoal-http';

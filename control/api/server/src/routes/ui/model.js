@@ -9,7 +9,7 @@ const TONES = ['bad', 'warning', 'good', 'idle'];
 const SOME_FAIL = 0.01;
 const MOST_FAIL = 0.5;
 // Callers that are turned away on purpose say nothing about the service.
-export const ON_PURPOSE = ['denied', 'banned', 'client_refused', 'other_network', 'not_allowed', 'waiting'];
+export const ON_PURPOSE = ['denied', 'banned', 'client_refused', 'other_network', 'not_allowed'];
 
 export const pairKey = (from, to) => JSON.stringify([from, to]);
 export const hostname = (node) => node.Description?.Hostname ?? node.ID;
@@ -24,7 +24,11 @@ export function understand(data, plain) {
   const backends = grouped(data.balancers?.tasks ?? [], (task) => task.service);
   const findings = grouped(data.status?.Findings ?? [], (finding) => finding.Object);
   const down = new Set((data.nodes ?? []).filter((node) => node.Status.State === 'down').map(hostname));
-  const pairs = joinPairs([...data.requests?.Pairs ?? [], ...data.calls?.Pairs ?? []], plain, backends);
+  // Connections wait on purpose while a service wakes from zero replicas, unless something keeps it from starting.
+  const sleepers = new Set((data.services ?? []).map(described)
+    .filter(({ name, labels }) => labels['shoal.scale.min'] === '0' && !findings.has(`service ${name}`))
+    .map(({ name }) => name));
+  const pairs = joinPairs([...data.requests?.Pairs ?? [], ...data.calls?.Pairs ?? []], plain, backends, sleepers);
   const inward = grouped(pairs.filter((pair) => !pair.isTurnedAway), (pair) => pair.to);
   const services = new Map((data.services ?? []).map((raw) => {
     const name = raw.Spec.Name;
@@ -44,14 +48,15 @@ export function understand(data, plain) {
   return { services, pairs, down, causes: traceCauses(services, pairs) };
 }
 
-function joinPairs(requests, plain, backends) {
+function joinPairs(requests, plain, backends, sleepers) {
   const pairs = new Map();
   for (const [to, callers] of grouped(plain, (pair) => pair.to)) {
     // Tasks' counters do not know the caller, so each gets its share of what tasks have not accepted.
     const failed = sum(backends.get(to) ?? [], (task) => task.errors);
     const share = Math.min(1, failed / (sum(callers, (pair) => pair.rate - pair.errors) || Infinity));
     for (const pair of callers) {
-      const isTurnedAway = pair.errors > 0 && ON_PURPOSE.includes(pair.reason);
+      const isWaking = pair.reason === 'waiting' && sleepers.has(to);
+      const isTurnedAway = pair.errors > 0 && (isWaking || ON_PURPOSE.includes(pair.reason));
       const reason = pair.errors > 0 ? pair.reason.replaceAll('_', ' ') : 'refused or timed out';
       const errors = pair.errors + share * (pair.rate - pair.errors);
       pairs.set(pairKey(pair.from, to), { ...pair, unplaced: pair.errors, errors, reason, isTurnedAway });
@@ -82,7 +87,7 @@ function described(raw) {
   };
 }
 
-// Errors are failed requests, connections that found no task, and those that a task did not accept.
+// Errors are failed requests, connections that found no task or wait for one, and those that a task did not accept.
 function traffic(calls, tasks) {
   const http = calls.filter((pair) => pair.figures);
   const unplaced = sum(calls, (pair) => pair.unplaced);
@@ -127,15 +132,18 @@ function traceCauses(services, pairs) {
   const isRed = (name) => services.get(name)?.tone === 'bad';
   const harmful = pairs.filter((pair) => pair.from !== pair.to && !pair.isTurnedAway && (pair.isFailing || isRed(pair.to)));
   const callers = grouped(harmful, (pair) => pair.to);
-  const dependent = new Set(harmful.filter((pair) => isRed(pair.to)).map((pair) => pair.from));
-  const causes = [...services.values()].filter((one) => isRed(one.name) && (one.isDead || !dependent.has(one.name)));
-  for (const cause of causes) {
+  const dependent = grouped(harmful.filter((pair) => isRed(pair.to)), (pair) => pair.from);
+  const causes = [];
+  for (const service of [...services.values()].filter(({ name }) => isRed(name))) {
     // The loop also visits what it adds, each name once.
-    const reached = new Set([cause.name]);
+    const reached = new Set([service.name]);
     for (const name of reached) for (const { from } of callers.get(name) ?? []) reached.add(from);
-    Object.assign(cause, { isCause: true, affected: [...reached].slice(1) });
+    const calls = dependent.get(service.name) ?? [];
+    // Many applications exit without their database. That explains neither a dead node nor a cycle of calls.
+    const diedAlone = service.isDead && (service.downNodes.length > 0 || calls.every(({ to }) => reached.has(to)));
+    if (calls.length === 0 || diedAlone) causes.push(Object.assign(service, { isCause: true, affected: [...reached].slice(1) }));
   }
-  for (const caller of [...dependent].map((name) => services.get(name))) {
+  for (const caller of [...dependent.keys()].map((name) => services.get(name))) {
     if (caller?.tone === 'good') Object.assign(caller, { tone: 'warning', state: 'outgoing calls fail' });
   }
   return causes.sort((a, b) => b.affected.length - a.affected.length || byName(a.name, b.name));

@@ -65,8 +65,9 @@ export function table(id, rows, columns, empty = 'None.') {
 
 // Those findings of `shoal status` that `concerns` selects. What is known of a cause comes first.
 export function findings(page, concerns) {
-  const first = new Set(page.causes.flatMap(({ name, downNodes }) => [`service ${name}`, ...downNodes.map((node) => `node ${node}`)]));
-  const all = (page.data.status?.Findings ?? []).filter(concerns).sort((a, b) => first.has(b.Object) - first.has(a.Object));
+  const first = page.causes.flatMap(({ name, downNodes }) => [`service ${name}`, ...downNodes.map((node) => `node ${node}`)]);
+  const place = (finding) => (first.includes(finding.Object) ? first.indexOf(finding.Object) : first.length);
+  const all = (page.data.status?.Findings ?? []).filter(concerns).sort((a, b) => place(a) - place(b));
   const items = all.slice(0, choices.unfolded.has('findings') ? Infinity : MAX_FINDINGS).map((finding) => {
     const [kind, name] = finding.Object.split(' ');
     const exists = kind === 'node' || (kind === 'service' && page.services.has(name));

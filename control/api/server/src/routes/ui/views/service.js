@@ -1,10 +1,10 @@
-// One service: its neighbours, tasks, requests and log.
+// One service: its neighbours, tasks, mounts, requests and log.
 import { html } from '../dom.js';
 import { concealed, fromNow, number, percent, size } from '../format.js';
 import { byName, unique } from '../lists.js';
 import { map } from '../map.js';
 import { hostname } from '../model.js';
-import { badge, card, command, findings, link, note, prose, table, toned } from '../parts.js';
+import { badge, card, command, findings, joined, link, note, prose, table, toned } from '../parts.js';
 import { causes } from './overview.js';
 import { ports } from './services.js';
 import { ERRORS, figureColumns, pairTable, plots } from './traffic.js';
@@ -31,6 +31,7 @@ export function service(page) {
     map(page, isIt),
     plots(page, 'Incoming requests', ({ to }) => isIt(to)),
     taskTable(page, tasks),
+    mountTable(page, one),
     logCard(page, tasks),
     pairTable(page, isIt),
     requestsByTask(page),
@@ -63,6 +64,20 @@ function taskTable(page, tasks) {
     ['Memory', ({ ID }) => memory(now[ID]?.Usage)],
     ['Restarts', ({ ID }) => now[ID]?.Restarts],
     ['OOM kills', ({ ID }) => now[ID]?.Usage && toned(now[ID].Usage.OomKills > 0 && 'bad', now[ID].Usage.OomKills)],
+  ]));
+}
+
+// Driver options are left out, because they may contain passwords.
+function mountTable(page, { name, raw }) {
+  const mounts = (raw.Spec.TaskTemplate?.ContainerSpec?.Mounts ?? []).map((mount) => ({ ...mount, key: mount.Target }));
+  const copies = (page.data.volumes?.Copies ?? []).filter((copy) => copy.State === 'current' && copy.Services.includes(name));
+  const holder = ({ Node }) => [link('node', Node), page.down.has(Node) && toned('bad', ' is down')];
+  return mounts.length > 0 && card('Mounts', table('mounts', mounts, [
+    ['Path', (mount) => mount.Target],
+    ['Type', (mount) => mount.Type],
+    ['Source', (mount) => mount.Source || (mount.Type === 'volume' && 'anonymous')],
+    ['Access', (mount) => (mount.ReadOnly ? 'read-only' : 'writable')],
+    ['Node', (mount) => joined(copies.filter((copy) => copy.Name === mount.Source).map(holder))],
   ]));
 }
 

@@ -1,7 +1,7 @@
 // The copies of the volumes on all nodes, their moves, standbys and backups.
 import { fromNow, size, utc } from '../format.js';
 import { worstFirst } from '../model.js';
-import { badge, card, detail, findings, joined, link, note, prose, serviceLink, table } from '../parts.js';
+import { badge, card, choices, detail, findings, joined, link, note, prose, serviceLink, table, unfolder } from '../parts.js';
 
 export const isAboutVolumes = (finding) => /^(volume|move|standby|takeover|backup|protection|copy)/.test(finding.Fault);
 
@@ -11,6 +11,11 @@ export function volumes(page) {
   const time = (key) => ({ files }) => files[key] && utc(Date.parse(files[key]));
   const copies = page.data.volumes.Copies.filter((copy) => page.matches(copy.Name, copy.Node, ...copy.Services))
     .map((copy) => ({ ...copy, key: keyOf(copy), name: copy.Name, files: measured.get(keyOf(copy)) ?? {}, ...copyState(copy, page.down) }));
+  // Nodes remember the host paths of removed stacks.
+  const relevant = copies.filter(({ Name, State, Services }) => (
+    !Name.startsWith('/') || State === 'disputed' || Services.some((name) => page.services.has(name))));
+  const shown = choices.unfolded.has('unused-paths') ? copies : relevant;
+  const unused = copies.length - relevant.length;
   const moves = page.data.moves ?? [];
   return [
     findings(page, isAboutVolumes),
@@ -21,7 +26,7 @@ export function volumes(page) {
       ['Copied', ({ Pass, Done, Total }) => Pass > 0 && `${size(Done)} of ${size(Total)} in pass ${Pass}`],
       ['Reason', (move) => prose(move.Error ?? '')],
     ])),
-    card('Volumes', table('volumes', copies.sort(worstFirst), [
+    card('Volumes', table('volumes', shown.sort(worstFirst), [
       ['Volume', (copy) => copy.name, (copy) => copy.name],
       ['Copy', (copy) => [badge(copy), copy.MovingTo && detail(`moving to ${copy.MovingTo}`)]],
       ['Node', (copy) => link('node', copy.Node), (copy) => copy.Node],
@@ -32,7 +37,9 @@ export function volumes(page) {
       ['Size', ({ files }) => typeof files.Size === 'number' && size(files.Size), ({ files }) => files.Size],
       ['Created', time('CreatedAt')],
       ['Last written', time('WrittenAt')],
-    ]), note('Sizes and times are read every five minutes.')),
+    ]),
+    unused > 0 && note(`Host paths that no service uses: ${unused}. `, unfolder('unused-paths', copies.length)),
+    note('Sizes and times are read every five minutes.')),
     recoverable(page, measured),
   ];
 }
