@@ -27,6 +27,7 @@ mod edge;
 mod egress;
 mod errors;
 mod events;
+mod examples;
 mod exchange;
 mod far;
 mod faults;

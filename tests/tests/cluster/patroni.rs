@@ -1,17 +1,15 @@
 //! The manual's stack of Debian's Patroni and etcd, under pgbench.
 
-use crate::fixture::{own_swarm, sh};
+use crate::{
+    examples::{copy, follow, stand_in},
+    fixture::own_swarm,
+};
 use anyhow::{Context as _, ensure};
 use serde_json::json;
-use shoal_tests::{
-    Cluster, Outcome, RunningTask, WEB_IMAGE, patiently, program_directories, provided, wait_for,
-};
-use std::{fs, path::Path};
+use shoal_tests::{Cluster, Outcome, RunningTask, patiently, provided, wait_for};
+use std::path::Path;
 
-const PAGE: &str = include_str!("../../../docs/network/readiness-checks.md");
-/// Does what the manual expects of the image.
-const ENTRYPOINT: &str = r#"echo postgres:x:999:999::/data:/bin/sh >>/etc/passwd; chown 999 /data
-    exec /usr/bin/setpriv --reuid=999 --regid=999 --clear-groups "$$@""#;
+const PAGE: &str = include_str!("../../../docs/examples/postgres/README.md");
 /// Writes to `db`, and records which server each of many new connections reaches.
 const LOAD: &str = "while sleep 0.2; do pgbench -h db -n -c2 -R20 -T600; done >/pgbench 2>&1 &
     while sleep 0.2; do
@@ -19,31 +17,16 @@ const LOAD: &str = "while sleep 0.2; do pgbench -h db -n -c2 -R20 -T600; done >/
     done";
 
 fn deploy(cluster: &Cluster, postgres: &Path, patroni: &Path) {
-    let versions = fs::read_dir(postgres.join("usr/lib/postgresql")).unwrap();
-    let version = versions.flatten().next().unwrap().file_name();
-    let mut volumes = Vec::from_iter(program_directories().map(|path| format!("{path}:{path}:ro")));
-    volumes.push(format!("{}:/pg:ro", postgres.display()));
-    volumes.push(format!("{}:/patroni:ro", patroni.display()));
-    let mut app = json!({
-        "image": WEB_IMAGE,
-        "volumes": volumes,
-        "environment": {
-            "PATH": format!("/pg/usr/lib/postgresql/{}/bin:/patroni/usr/bin:/bin", version.display()),
-            "PYTHONPATH": "/patroni/usr/lib/python3/dist-packages",
-        },
-    });
-    let mut server = app.clone();
-    server["entrypoint"] = json!(["/bin/sh", "-c", ENTRYPOINT, "-"]);
-    app["deploy"] = json!({"placement": {"constraints": ["node.role==manager"]}});
-    app["environment"]["PGUSER"] = "postgres".into();
+    let mut server = stand_in("patroni-image", &[postgres, patroni]);
+    server["environment"]["PGUSER"] = "postgres".into();
+    let mut app = server.clone();
+    app["entrypoint"] = json!(["sleep", "infinity"]);
+    app["deploy"]["placement"] = json!({"constraints": ["node.role==manager"]});
     app["environment"]["PGPASSWORD"] = "change-me".into();
-    let programs = json!({"services": {"etcd": server, "db": server, "app": app}});
-    let stack = PAGE.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
-    let node = cluster.node(0);
-    fs::write(node.data_root().join("compose.yml"), stack).unwrap();
-    fs::write(node.data_root().join("programs.yml"), programs.to_string()).unwrap();
-    let command = PAGE.lines().find(|line| line.contains("shoal stack deploy")).unwrap();
-    sh(node, &command.replace("compose.yml", "compose.yml -c programs.yml -d"));
+    copy(cluster.node(0), "postgres", &json!({"etcd": server, "db": server, "app": app}));
+    follow(cluster.nodes(), PAGE, |command| {
+        command.replace("--build", "-d").replace("$(openssl rand -hex 24)", "change-me")
+    });
 }
 
 struct Database<'a> {

@@ -178,7 +178,7 @@ fn the_manuals_group_of_services_has_one_primary() {
         "patroni3": member("patroni3", 1),
     }});
     stack["services"]["patroni1"]["ports"] = json!(["8080:80", "5000:5432"]);
-    let labels = PAGE.split("```yaml\n").nth(2).unwrap().split("```").next().unwrap();
+    let labels = PAGE.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
     fs::write(manager.data_root().join("compose.yml"), stack.to_string()).unwrap();
     fs::write(manager.data_root().join("labels.yml"), labels).unwrap();
     sh(manager, "shoal stack deploy -d -c compose.yml -c labels.yml pg");

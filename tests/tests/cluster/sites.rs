@@ -1,7 +1,7 @@
 //! Workers that accept no connections, and hosts with only IPv6. Each test has its own cluster.
 
 use crate::{
-    first_steps::{run, steps},
+    examples::{copy, follow, stand_in},
     fixture::{sh, sh_fails, sh_until},
 };
 use anyhow::ensure;
@@ -12,7 +12,7 @@ use shoal_tests::{
 };
 use std::fs;
 
-const MANUAL: &str = include_str!("../../../docs/network/home-and-cloud.md");
+const MANUAL: &str = include_str!("../../../docs/examples/home-server/README.md");
 const COPIES: &str = "shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.State}}'";
 /// Travels in requests and volumes, and must not be readable on the way.
 const PAYLOAD: &str = "only-for-the-two-ends";
@@ -186,26 +186,22 @@ fn workers_with_one_address_family_follow_a_new_leader_and_call_any_manager_back
 #[test]
 fn the_manuals_home_server_sees_the_visitors_of_its_vps() {
     let sites = Sites::start(&[Public, DoubleNat]).unwrap();
-    let mut join = String::new();
-    for step in steps(MANUAL) {
-        let command = if step.command.starts_with("shoal join") { &join } else { &step.command };
-        let printed = run(sites.node(step.node), command, &step.output).unwrap();
-        assert!(!printed.contains("192.168.1.10"), "a warning about the address: {printed}");
-        if let Some(line) = printed.lines().find(|line| line.ends_with("# as a worker")) {
-            line.clone_into(&mut join);
-        }
-    }
+    sites.load_image(&web_image().unwrap()).unwrap();
+    copy(sites.node(0), "home-server", &serde_json::json!({ "web": stand_in("whoami-http", &[]) }));
+    follow(sites.nodes(), MANUAL, str::to_owned);
     assert_eq!(sites.running_tasks("site_web").unwrap()[0].node, 1);
-    let root = sites.node(0).data_root().join("root.pem");
+    let root = sites.node(0).data_root().join("example/root.pem");
     let visitor = address(Segment::Clients, 0).0.to_string();
     let visits = Vec::from_iter(MANUAL.lines().filter_map(|line| line.strip_prefix("curl ")));
     assert_eq!(visits.len(), 2);
     for visit in visits {
+        let (visit, expected) = visit.split_once("# ").unwrap();
+        assert!(expected.ends_with(&visitor), "{expected}");
         let visit = visit.replace("root.pem", root.to_str().unwrap());
         let curl = format!("curl --silent --show-error --noproxy '*' --max-time 10 {visit}");
         wait_for(&curl, patiently(), || {
             let page = sites.client(0).run(&["sh", "-c", &curl])?.ok()?;
-            ensure!(page == format!("Hello, {visitor}"), "{page}");
+            ensure!(page.lines().any(|line| line == expected), "{page}");
             Ok(())
         })
         .unwrap();

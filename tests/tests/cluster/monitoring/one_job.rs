@@ -1,28 +1,51 @@
 //! The manual's Prometheus job, on a manager and a worker behind NAT.
 
-use super::{Prometheus, directory, hurried, programs};
+use super::{directory, programs};
 use crate::{
+    examples::{copy, follow, stand_in, wait_for_site},
     fixture::{sh, sh_fails, sh_until},
     status::advised,
 };
-use anyhow::ensure;
-use serde_json::Value;
-use shoal_tests::{Access, Node, Sites, patiently, wait_for, web_image};
-use std::fs;
+use serde_json::{Value, json};
+use shoal_tests::{Access, Node, Sites, web_image};
+use std::{fs, path::Path};
 
+const EXAMPLE: &str = include_str!("../../../../docs/examples/monitoring/README.md");
 const PAGE: &str = include_str!("../../../../docs/operate/prometheus.md");
 
 fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
     PAGE.split("```").filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
 }
 
-#[track_caller]
-fn wait_for_series(prometheus: &Prometheus<'_>, query: &str) {
-    let found = wait_for(query, patiently(), || {
-        ensure!(prometheus.series(query)? > 0, "{}", prometheus.get("/api/v1/targets")?);
-        Ok(())
+fn deploy_example(sites: &Sites, programs: &Path) {
+    let mut services = json!({
+        "prometheus": stand_in("prometheus-image", &[programs]),
+        "grafana": stand_in("grafana", &[]),
     });
-    found.unwrap();
+    // The test stops the worker's daemon.
+    for name in ["prometheus", "grafana"] {
+        services[name]["deploy"]["placement"] = json!({ "constraints": ["node.role==manager"] });
+    }
+    copy(sites.node(0), "monitoring", &services);
+    follow(sites.nodes(), EXAMPLE, |command| {
+        command
+            .replace("/etc/shoal", "../ca")
+            .replace("/usr/share/shoal/monitoring", directory().to_str().unwrap())
+            .replace("metrics config", "metrics config | sed s/15s/3s/")
+    });
+    wait_for_site(sites.node(0), "grafana.internal", r#""uid": "shoal-nodes""#);
+    wait_for_site(sites.node(0), "grafana.internal/cgi-bin/api/v1/rules", "ShoalNotDiscovered");
+}
+
+/// Queries Prometheus through Grafana's data source.
+#[track_caller]
+fn wait_for_series(manager: &Node, query: &str) {
+    let encoded = String::from_iter(query.bytes().map(|byte| format!("%{byte:02X}")));
+    wait_for_site(
+        manager,
+        &format!("grafana.internal/cgi-bin/api/v1/query?query={encoded}"),
+        r#""result":[{"#,
+    );
 }
 
 #[test]
@@ -36,17 +59,13 @@ fn the_manuals_job_scrapes_nodes_and_tasks_behind_nat_and_bad_endpoints_fail_alo
     fs::write(manager.data_root().join("shop.yml"), include_str!("shop.yml")).unwrap();
     sh(
         manager,
-        "mkdir job; shoal stack deploy -d --resolve-image never -c shop.yml shop
+        "shoal stack deploy -d --resolve-image never -c shop.yml shop
          shoal service create -d --name blog_web --constraint node.role==worker shoal-web:1",
     );
     for script in blocks("sh") {
-        let script = script.replace("/etc/shoal", "../ca");
-        let script = script.replace("/usr/share/shoal/monitoring", directory().to_str().unwrap());
-        sh(manager, &format!("cd job; {script}"));
+        sh(manager, script);
     }
-    let configuration = hurried(&sh(manager, "cat job/prometheus.yml"));
-    let place = manager.data_root().join("job");
-    let prometheus = Prometheus::start(&programs, manager, &place, &configuration);
+    deploy_example(&sites, &programs);
     let invalid = "shoal service update -d --label-add shoal.metrics=db:80 shop_web";
     sh_fails(manager, invalid, "\"db:80\" is not a port");
     sh_fails(sites.node(1), "shoal metrics config", "not a swarm manager");
@@ -57,22 +76,22 @@ fn the_manuals_job_scrapes_nodes_and_tasks_behind_nat_and_bad_endpoints_fail_alo
         "sum(orders_total{service_name='shop_web', stack='shop', node_name=~'node[12]'}) == 84",
         "count(up) == 8",
     ]) {
-        wait_for_series(&prometheus, query);
+        wait_for_series(manager, query);
     }
-    assert_eq!(prometheus.series("shoal_forged").unwrap(), 0);
+    wait_for_series(manager, "absent(shoal_forged)");
     bad_endpoints_are_reported(manager);
-    wait_for_series(&prometheus, "orders_total{service_name='shop_host'}");
+    wait_for_series(manager, "orders_total{service_name='shop_host'}");
     a_token_sees_only_its_stack(manager);
 
     sites.node(1).stop_daemon().unwrap();
-    wait_for_series(&prometheus, "up{instance='node2'} == 0 and on () up{instance='node1'} == 1");
+    wait_for_series(manager, "up{instance='node2'} == 0 and on () up{instance='node1'} == 1");
 }
 
 fn bad_endpoints_are_reported(manager: &Node) {
     advised(manager, "scrape-fails", "service shop_hang").saying("took longer than");
     advised(manager, "scrape-fails", "service shop_moved").saying("is a redirect");
     // On a busy machine, the flood reaches Prometheus's time limit before the size limit.
-    let flood = request(manager, "job/shoal-token", "tasks/$(shoal service ps -q shop_flood)");
+    let flood = request(manager, "example/shoal-token", "tasks/$(shoal service ps -q shop_flood)");
     let patient = "-H X-Prometheus-Scrape-Timeout-Seconds:60 -o /dev/null";
     sh_until(manager, &format!("{flood} {patient} || shoal status || true"), "larger than 16 MiB");
     advised(manager, "scrape-fails", "service shop_host")

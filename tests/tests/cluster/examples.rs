@@ -1,0 +1,127 @@
+//! Follows the pages in `docs/examples`, with local programs in place of their images. The modules
+//! `sites`, `patroni` and `monitoring::one_job` continue from the other three examples.
+
+use crate::{
+    first_steps::{run, steps},
+    fixture::{own_swarm, sh, sh_until},
+};
+use serde_json::{Value, json};
+use shoal_tests::{Node, WEB_IMAGE, patiently, program_directories, provided, wait_for};
+use std::{fs, path::Path};
+
+const TESTS: &str = env!("CARGO_MANIFEST_DIR");
+
+/// A service that runs a script of the directory `examples`. It has this machine's programs, and the
+/// unpacked `packages` at `/opt/0`, `/opt/1` and so on.
+pub(crate) fn stand_in(script: &str, packages: &[&Path]) -> Value {
+    let mut volumes = Vec::from_iter(program_directories().map(|path| format!("{path}:{path}:ro")));
+    volumes.push(format!("{TESTS}/tests/cluster/examples:/stand-ins:ro"));
+    for (index, path) in packages.iter().enumerate() {
+        volumes.push(format!("{}:/opt/{index}:ro", path.display()));
+    }
+    json!({
+        "image": WEB_IMAGE,
+        "entrypoint": [format!("/stand-ins/{script}")],
+        "volumes": volumes,
+        "environment": { "PATH": "/stand-ins:/bin" },
+        "deploy": { "update_config": { "monitor": "100ms" } },
+    })
+}
+
+/// Copies an example to the directory `example` of a node's shell, with overrides for its services.
+pub(crate) fn copy(node: &Node, name: &str, services: &Value) {
+    sh(node, &format!("cp -r '{TESTS}/../docs/examples/{name}' example"));
+    sh(node, "sed -i '/^ *build:/d' example/compose.yml");
+    let overrides = json!({ "services": services }).to_string();
+    fs::write(node.data_root().join("example/local.yml"), overrides).unwrap();
+}
+
+/// Runs a page's commands on the copy, after `adapt` has changed them. `nodes` are the page's hosts.
+pub(crate) fn follow(nodes: &[Node], page: &'static str, adapt: impl Fn(&str) -> String) {
+    let mut join = String::new();
+    for step in steps(page) {
+        let local = "--resolve-image never -c compose.yml -c local.yml";
+        let command = if step.command.starts_with("shoal join") {
+            join.clone()
+        } else {
+            format!("cd example; {}", adapt(&step.command).replace("-c compose.yml", local))
+        };
+        let attempt = || run(&nodes[step.node], &command, &step.output);
+        let is_query = command.contains("service exec") || command.contains("certificates");
+        let printed = if is_query { wait_for(&command, patiently(), attempt) } else { attempt() };
+        let printed = printed.unwrap();
+        assert_no_warning(&printed);
+        if let Some(line) = printed.lines().find(|line| line.ends_with("# as a worker")) {
+            line.clone_into(&mut join);
+        }
+    }
+}
+
+fn assert_no_warning(printed: &str) {
+    // The address is a home server's private one.
+    for words in ["no effect", "192.168.1.10"] {
+        assert!(!printed.contains(words), "{printed}");
+    }
+}
+
+/// Waits until the node's proxy serves these words, with a certificate of the cluster's CA.
+pub(crate) fn wait_for_site(node: &Node, site: &str, words: &str) {
+    let script = format!(
+        "[ -s root.pem ] || shoal http certificates --root >root.pem
+         curl -sS -m 10 --noproxy '*' --cacert root.pem --connect-to ::{}: 'https://{site}'",
+        node.addr()
+    );
+    sh_until(node, &script, words);
+}
+
+#[test]
+fn the_web_application_serves_its_database_over_https_and_backs_it_up() {
+    let Some(postgres) = provided("SHOAL_POSTGRES", "PostgreSQL") else { return };
+    let cluster = own_swarm(1);
+    let node = cluster.node(0);
+    let web = stand_in("gitea", &[&postgres]);
+    copy(node, "web-app", &json!({ "web": web, "db": stand_in("postgres-image", &[&postgres]) }));
+    follow(cluster.nodes(), include_str!("../../../docs/examples/web-app/README.md"), |command| {
+        command.replace("sftp:backup@nas:/srv/git", "$HOME/repository")
+    });
+    wait_for_site(node, "git.internal", "ada@example.com");
+    for volume in ["git_db", "git_files", "git_config"] {
+        sh_until(node, &format!("shoal backup ls | grep '^{volume} .* ago .*B '"), volume);
+    }
+}
+
+#[test]
+fn grpc_calls_follow_the_policy_and_reach_the_canary() {
+    let cluster = own_swarm(1);
+    let node = cluster.node(0);
+    let server = stand_in("whoami-grpc", &[]);
+    let mut client = stand_in("grpcurl", &[]);
+    client.as_object_mut().unwrap().remove("entrypoint");
+    copy(node, "grpc", &json!({ "api": server, "api-next": server, "client": client }));
+    follow(cluster.nodes(), include_str!("../../../docs/examples/grpc/README.md"), |command| {
+        command.replace("/Bench", "/Bench || true")
+    });
+    let calls = "env CALLS=100 grpcurl -proto whoami.proto api:80 whoami.Whoami/Whoami";
+    let hosts = format!("shoal service exec rpc_client {calls} | cut -sd: -f2 | sort -u | xargs");
+    sh_until(node, &hosts, "canary stable-1 stable-2 stable-3");
+}
+
+#[test]
+fn the_readmes_stack_deploys_without_a_warning_and_only_web_reaches_api() {
+    let readme = include_str!("../../../README.md");
+    let stack = readme.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap();
+    let cluster = own_swarm(1);
+    let node = cluster.node(0);
+    fs::write(node.data_root().join("compose.yml"), stack).unwrap();
+    sh(node, &format!("shoal tag {WEB_IMAGE} nginx"));
+    for step in steps(readme) {
+        if step.command.contains("http enable") || step.command.contains("stack deploy") {
+            let command = step.command.replace("deploy", "deploy -d --resolve-image never");
+            assert_no_warning(&run(node, &command, &[]).unwrap());
+        }
+    }
+    wait_for_site(node, "shop.internal", "task=");
+    sh_until(node, "shoal service exec shop_web wget -qO- http://api", "task=");
+    let stranger = "shoal service exec shop_api sh -c 'wget -qO- http://api || echo rejected'";
+    assert_eq!(sh(node, stranger), "rejected");
+}
