@@ -10,7 +10,7 @@ use crate::{
     maps::{failed, take},
 };
 use aya::{
-    Ebpf, EbpfLoader,
+    Ebpf,
     maps::{HashMap, MapData},
     programs::{CgroupAttachMode, Program, ProgramError},
 };
@@ -54,7 +54,7 @@ impl CallCounter {
     /// When the kernel rejects a program.
     pub fn attach(cgroup: &Path) -> Result<CallCounter, LbError> {
         let cgroup = bpffs::open_cgroup(cgroup)?;
-        let mut ebpf = load_and_trim(EbpfLoader::new(), shoal_objects::CALLS)?;
+        let mut ebpf = load_and_trim(crate::heap::loader(), shoal_objects::CALLS)?;
         let mut names = vec!["call_handshakes"];
         if has_set_retval() {
             names.extend(["call_rejected4", "call_rejected6"]);

@@ -14,7 +14,7 @@ use crate::{
     raw_map::{RawMap, next_pin},
     sizes::{Growth, Machine, SMALL_CLUSTER},
 };
-use aya::{Ebpf, EbpfLoader, maps::MapType};
+use aya::{Ebpf, maps::MapType};
 use std::{
     collections::BTreeMap,
     io,
@@ -74,7 +74,7 @@ impl Resize {
         let last_attempt = all["ATTEMPTS"] - 1;
         let last_cached_socket = all["SOCKET_CACHE"] - 1;
         let has_set_retval = u32::from(crate::host::has_set_retval());
-        let mut loader = EbpfLoader::new();
+        let mut loader = crate::heap::loader();
         loader.override_global("HAS_SET_RETVAL", &has_set_retval, true);
         loader.override_global("LAST_ATTEMPT", &last_attempt, true);
         loader.override_global("LAST_CACHED_SOCKET", &last_cached_socket, true);

@@ -12,7 +12,7 @@ use crate::{
     maps::failed,
 };
 use aya::{
-    Ebpf, EbpfLoader, Pod,
+    Ebpf, Pod,
     maps::{Array, MapData},
     programs::{Xdp, XdpMode, links::FdLink},
 };
@@ -78,7 +78,7 @@ pub struct XdpUplink {
 impl XdpProgram {
     /// Loads the program with the maps pinned in the directory.
     pub(crate) fn open(dir: &Path) -> Result<XdpProgram, LbError> {
-        let mut loader = EbpfLoader::new();
+        let mut loader = crate::heap::loader();
         for name in PINNED.into_iter().chain(SHARED) {
             loader.map_pin_path(name, dir.join(name));
         }

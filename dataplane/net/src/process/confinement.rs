@@ -19,10 +19,10 @@ const OF_HOST: &[(&str, Access)] = &[
     ("/proc/sys/net/ipv6/conf", Write),
     (SOCKET_DIR, Listen),
     (resolvers::FILE, Read),
-    // The kernel's version and types, for offloads and BPF programs.
+    // The kernel's version, for offloads and BPF programs. Its BTF is left out: no program needs
+    // it, and aya would parse it for each object.
     ("/proc/sys/kernel/osrelease", Read),
     ("/proc/version_signature", Read),
-    ("/sys/kernel/btf/vmlinux", Read),
     // The number of processors, for threads and maps.
     ("/sys/devices/system/cpu", Read),
     ("/sys/fs/cgroup", Read),
