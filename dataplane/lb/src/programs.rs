@@ -35,11 +35,7 @@ pub(crate) fn stamp(dir: &Path, step: Step) -> Result<u64, LbError> {
     for shape in SHAPES.iter().filter(|shape| dir.join(shape.name).exists()) {
         maps = mix(maps ^ u64::from(RawMap::open(&dir.join(shape.name), shape.name)?.id()));
     }
-    Ok(shoal_objects::SHOAL.chunks(8).fold(maps, |hash, chunk| {
-        let mut word = [0; 8];
-        word[..chunk.len()].copy_from_slice(chunk);
-        mix(hash ^ u64::from_le_bytes(word))
-    }))
+    Ok(mix(maps ^ shoal_maps::id(shoal_objects::SHOAL_HASH)))
 }
 
 /// Whether an earlier run left these programs.
