@@ -1,4 +1,4 @@
-//! Loads the programs and attaches them. Each link is pinned, so that it outlives the daemon. The
+//! Attaches the loaded programs. Each link is pinned, so that it outlives the daemon. The
 //! pin is named after the program and, if there is one, the interface. Before Linux 6.6 interfaces
 //! have no links. There a [filter] is attached instead, and its record is pinned under such a name.
 use crate::{
@@ -6,30 +6,22 @@ use crate::{
     bpffs::{pins, unpin, unpin_link},
     filter,
     kernel::{self, Target},
-    maps,
     programs::Programs,
     xdp,
 };
-use aya::{
-    Ebpf,
-    maps::ProgramArray,
-    programs::{
-        CgroupAttachMode, Program, ProgramError, SchedClassifier, TcAttachType,
-        links::{FdLink, LinkOrder},
-        tc::TcAttachOptions,
-    },
+use aya::programs::{
+    CgroupAttachMode, Program, ProgramError, SchedClassifier, TcAttachType,
+    links::{FdLink, LinkOrder},
+    tc::TcAttachOptions,
 };
-use parking_lot::Mutex;
 use std::{
     error::Error,
     fs::File,
-    num::NonZero,
     os::{
         fd::{AsFd, OwnedFd},
         unix::fs::MetadataExt,
     },
     path::Path,
-    thread,
 };
 
 /// Programs attached to the control group.
@@ -62,9 +54,9 @@ pub(crate) const FROM_NODE: &str = "from_node";
 /// Program on the device for plain packets, while the node is in a trusted subnet.
 pub(crate) const FROM_PLAIN: &str = "from_plain";
 /// Program on the overlay device and on containers' veths, for their outgoing packets.
-const TO_CLUSTER: &str = "to_cluster";
+pub(crate) const TO_CLUSTER: &str = "to_cluster";
 /// Program beside [`FROM_NODE`], for outgoing packets.
-const TO_NODE: &str = "to_node";
+pub(crate) const TO_NODE: &str = "to_node";
 
 /// Start of the name of a pinned link.
 const LINK: &str = "link-";
@@ -103,84 +95,6 @@ pub(crate) fn direction(program: &str) -> TcAttachType {
     } else {
         TcAttachType::Ingress
     }
-}
-
-/// Programs that are reached by tail calls, with their indexes in `PROGRAMS`.
-const TAIL_CALLED: [(u32, &str); 13] = [
-    (shoal_maps::NO_ENDPOINT, "no_endpoint"),
-    (shoal_maps::ANSWER, "answer"),
-    (shoal_maps::ICMP_CONTAINER, "icmp_container"),
-    (shoal_maps::ICMP_OVERLAY, "icmp_overlay"),
-    (shoal_maps::ICMP_UPLINK, "icmp_uplink"),
-    (shoal_maps::SERVICE, "service"),
-    (shoal_maps::EGRESS, "egress"),
-    (shoal_maps::MESH, "mesh"),
-    (shoal_maps::SEGMENT, "segment"),
-    (shoal_maps::FLOOD, "flood"),
-    (shoal_maps::GROUP, "group"),
-    (shoal_maps::TO_PLAIN, "to_plain"),
-    (shoal_maps::FROM_PLAIN, FROM_PLAIN),
-];
-
-/// Loads all programs into the kernel.
-pub(crate) fn load(ebpf: &mut Ebpf) -> Result<(), LbError> {
-    let tail_called = TAIL_CALLED.map(|(_, name)| name);
-    let names: Vec<&'static str> =
-        AT_CGROUP.into_iter().chain(AT_INTERFACES).chain(tail_called).collect();
-    for name in &names {
-        program(ebpf, name)?;
-    }
-    let known = |name: &str| names.iter().copied().find(|known| *known == name);
-    let waiting = ebpf.programs_mut().filter_map(|(name, program)| Some((known(name)?, program)));
-    load_all(waiting.collect())
-}
-
-/// Points all tail calls at the newly loaded programs. This also affects attached programs.
-pub(crate) fn set_tail_calls(ebpf: &mut Ebpf) -> Result<(), LbError> {
-    for (index, name) in TAIL_CALLED {
-        let refused = |e| LbError::Program { program: name, source: Box::new(e) };
-        let program = program(ebpf, name)?.fd().and_then(|fd| Ok(fd.try_clone()?));
-        let program = program.map_err(refused)?;
-        let map = ebpf.map_mut("PROGRAMS");
-        let map = map.ok_or(LbError::Missing { kind: "map", name: "PROGRAMS" })?;
-        ProgramArray::try_from(map)
-            .and_then(|mut programs| programs.set(index, &program, 0))
-            .map_err(maps::failed("write", "PROGRAMS"))?;
-    }
-    Ok(())
-}
-
-/// Loads programs in parallel. The kernel needs up to half a second to verify each, and a restarted
-/// node should send heartbeats soon.
-fn load_all(waiting: Vec<(&'static str, &mut Program)>) -> Result<(), LbError> {
-    let waiting = Mutex::new(waiting);
-    let next = || waiting.lock().pop();
-    let work = || {
-        while let Some((name, program)) = next() {
-            let loaded = match program {
-                Program::CgroupSockAddr(p) => p.load(),
-                Program::CgroupSock(p) => p.load(),
-                Program::SockOps(p) => p.load(),
-                Program::SchedClassifier(p) => p.load(),
-                _ => Err(ProgramError::UnexpectedProgramType),
-            };
-            loaded.map_err(|e| LbError::Program { program: name, source: Box::new(e) })?;
-        }
-        Ok(())
-    };
-    let threads = thread::available_parallelism().map_or(1, NonZero::get);
-    thread::scope(|scope| {
-        let others: Vec<_> = (1..threads).map(|_| scope.spawn(work)).collect();
-        let own = work();
-        let others = others
-            .into_iter()
-            .map(|other| other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
-        others.fold(own, Result::and)
-    })
-}
-
-fn program<'a>(ebpf: &'a mut Ebpf, name: &'static str) -> Result<&'a mut Program, LbError> {
-    ebpf.program_mut(name).ok_or(LbError::Missing { kind: "program", name })
 }
 
 /// Replaces the programs of all pinned links and recorded filters on interfaces by the loaded ones.

@@ -49,6 +49,7 @@ pub struct CallCounter {
 
 impl CallCounter {
     /// Attaches the programs to the cgroup of an open [`crate::Lb`], so that they see its decisions.
+    /// It must have loaded [`crate::ProgramGroup::Containers`].
     ///
     /// # Errors
     /// When the kernel rejects a program.

@@ -156,6 +156,9 @@ pub enum LbError {
         /// Cause, with the verifier's log.
         source: Box<aya::programs::ProgramError>,
     },
+    /// The pinned maps may differ from the maps in use, so no program can be added.
+    #[error("the BPF maps are being replaced: try again in ten seconds")]
+    UnfinishedResize,
     /// A program or map is missing in the object.
     #[error("the kernel-side object has no {kind} {name}: build it again (cargo xtask build)")]
     Missing {

@@ -1,11 +1,13 @@
 //! The load balancer of a node: programs, maps and links of one pin directory.
 mod clients;
 mod destinations;
+mod loading;
 mod release;
 mod resizing;
 mod waiting;
 
 pub use destinations::Seen;
+pub use loading::{LoadedGroup, PlannedGroup};
 pub use waiting::Wakes;
 
 use crate::{
@@ -14,6 +16,7 @@ use crate::{
     counters::{forget_ended_tasks, read_ejections},
     direct::XdpContents,
     flows::{self, Step},
+    groups::{self, Groups, ProgramGroup},
     incremental::{incremental, replace},
     kernel,
     maps::{self, Maps},
@@ -22,8 +25,8 @@ use crate::{
     plan::{plan, removed_addresses},
     port_shares::{PortShares, port_shares},
     probe_host, problems,
-    programs::{Programs, are_pinned, stamp},
-    resize::{Resize, Sizes, catch_up, oversized},
+    programs::{self, Programs, groups_in_use, is_pinned, stamp},
+    resize::{Purpose, Resize, Sizes, catch_up, oversized},
     sizes::{Machine, largest_table},
     xdp::{self, XdpProgram},
 };
@@ -52,9 +55,12 @@ pub struct LbConfig {
 ///
 /// `attach_*`, `detach_*` and [`Lb::apply`] change the kernel's state. [`Lb::counters`] and
 /// [`Lb::attached_containers`] only read it. All block during their system calls, for some
-/// milliseconds. An update that outgrows the small tables takes seconds, once.
+/// milliseconds. An update that outgrows the small tables takes seconds, once, and so may the first
+/// use of a [`ProgramGroup`].
 pub struct Lb {
     programs: Programs,
+    /// The groups that are loaded.
+    groups: Groups,
     stamp: u64,
     /// How the attached programs use the connection tables. `None` after a failed resize.
     step: Option<Step>,
@@ -98,7 +104,7 @@ impl std::fmt::Debug for Lb {
 }
 
 impl Lb {
-    /// Loads the programs, with the pinned maps or with new ones, and attaches the socket programs.
+    /// Loads the host's programs and the groups in use, with the pinned maps or with new ones.
     /// The pinned programs of an earlier run are adopted if they are the same. Links and filters of
     /// an earlier run get the new programs atomically. Programs of another layout version stay
     /// attached, with their own maps, until the first [`Lb::apply`]. Only the maps of open
@@ -112,17 +118,23 @@ impl Lb {
     pub fn open(config: &LbConfig) -> Result<Lb, LbError> {
         let host = probe_host();
         match problems(&host) {
-            none if none.is_empty() => Lb::open_with_hook(host.hook(), config),
+            none if none.is_empty() => {
+                Lb::open_with_groups(host.hook(), config, Groups::from([ProgramGroup::Host]))
+            }
             problems => Err(LbError::Host(problems)),
         }
     }
 
-    /// As [`Lb::open`], but without checks of the host. `hook` selects how programs are attached to
-    /// interfaces.
+    /// As [`Lb::open`], but without checks of the host, and it loads the host's programs only when
+    /// they are attached. `hook` selects how programs are attached to interfaces.
     ///
     /// # Errors
     /// As [`Lb::open`], but for [`LbError::Host`].
     pub fn open_with_hook(hook: Hook, config: &LbConfig) -> Result<Lb, LbError> {
+        Lb::open_with_groups(hook, config, Groups::new())
+    }
+
+    fn open_with_groups(hook: Hook, config: &LbConfig, mut groups: Groups) -> Result<Lb, LbError> {
         let dir = bpffs::prepare(&config.bpf_root)?;
         let cgroup = bpffs::open_cgroup(&config.cgroup)?;
         let former = bpffs::former_layouts(&config.bpf_root, &dir)?;
@@ -132,28 +144,43 @@ impl Lb {
         flows::provide(&dir, config.flows.size, in_use)?;
         let machine = Machine::this();
         let replaces = stamp(&dir, Step::Settled)?;
-        let adopted = are_pinned(&dir, replaces);
+        let adopted = is_pinned(&dir, replaces, ProgramGroup::Shared);
+        groups.insert(ProgramGroup::Shared);
+        for layout in former.iter().chain([&dir]) {
+            groups.extend(groups_in_use(layout)?);
+        }
+        let mut missing = groups.clone();
+        missing.retain(|group| !adopted || !is_pinned(&dir, replaces, *group));
         // Maps shrink only when the programs must be loaded anyway, and no others use the maps.
         let sizes =
             if adopted || !former.is_empty() { Sizes::new() } else { oversized(&dir, machine)? };
-        let resize = Resize { dir: dir.clone(), machine, sizes, step: Step::Settled, replaces };
-        let mut ebpf = resize.open_maps()?;
+        let resize = Resize {
+            dir: dir.clone(),
+            machine,
+            sizes,
+            step: Step::Settled,
+            replaces,
+            groups: missing,
+        };
+        let mut ebpf =
+            resize.open_maps(if adopted { Purpose::Extend } else { Purpose::Replace })?;
         flows::set_timeouts(&mut ebpf, &config.flows)?;
-        if !adopted {
-            attach::load(&mut ebpf)?;
-        }
+        groups::load(&mut ebpf, &resize.groups)?;
         let replaced = resize.replace_pins(&ebpf)?;
         let stamp = stamp(&dir, Step::Settled)?;
-        let mut programs = if adopted {
-            Programs::adopt(&dir, stamp)?
-        } else {
-            Programs::pin(&mut ebpf, &dir, stamp)?
-        };
+        if !adopted {
+            programs::begin_stamp(&ebpf, &dir, stamp)?;
+        }
+        programs::pin(&mut ebpf, &dir, stamp, &resize.groups)?;
+        let mut programs = Programs::default();
+        programs.adopt(&dir, stamp, &groups)?;
         let maps = Maps::take(&mut ebpf)?;
         let events = Some(Events::take(&mut ebpf)?);
         let plain = PlainMaps::take(&mut ebpf)?;
         catch_up(&replaced)?;
-        attach::at_cgroup(&mut programs, &dir, &config.cgroup, &cgroup)?;
+        if groups.contains(&ProgramGroup::Containers) {
+            attach::at_cgroup(&mut programs, &dir, &config.cgroup, &cgroup)?;
+        }
         attach::adopt_attachments(&mut programs, &dir)?;
         catch_up(&replaced)?;
         attach::add_missing_guards(&mut programs, &dir, hook)?;
@@ -168,6 +195,7 @@ impl Lb {
         info!(?hook, adopted, "load balancer open");
         Ok(Lb {
             programs,
+            groups,
             stamp,
             step: Some(Step::Settled),
             has_large_tables: false,
@@ -350,6 +378,8 @@ impl Lb {
     }
 
     fn attach(&mut self, program: &'static str, ifname: &str) -> Result<(), LbError> {
+        let missing = LbError::Missing { kind: "program", name: program };
+        self.load_group(ProgramGroup::of(program).ok_or(missing)?)?;
         if !self.former.is_empty() {
             self.pending.insert((program, ifname.to_owned()));
             return Ok(());
@@ -459,6 +489,7 @@ impl Lb {
             }
         };
         self.reserve(largest_table(&old).max(largest_table(&new)))?;
+        self.load_for_callers(&new)?;
         let changes = plan(&old, &new);
         batch::write(&mut self.maps, &changes)?;
         debug!(changes = changes.len(), "load balancer's tables changed");
@@ -517,6 +548,7 @@ impl Lb {
             return Ok(None);
         };
         self.reserve(largest_table(&current) + largest_table(&new))?;
+        self.load_for_callers(&new)?;
         let changes = plan(&old, &new);
         batch::write(&mut self.maps, &changes)?;
         self.removed_addresses.extend(removed_addresses(&old, &new));

@@ -3,9 +3,10 @@
 //! be updated for that time.
 use crate::{
     LbError,
-    attach::{self, AT_CGROUP, AT_INTERFACES},
+    attach::is_attachment,
     bpffs::{failed, pins, unpin},
     flows::Step,
+    groups::{Groups, ProgramGroup, program},
     maps::SHAPES,
     raw_map::RawMap,
 };
@@ -25,8 +26,11 @@ use std::{
 
 /// Prefix of the names of their pins.
 const PIN: &str = "program-";
+/// Follows the stamp in the name of a private map's pin.
+const PRIVATE_MAP: &str = "map-";
 
-/// Attached programs, by name.
+/// Programs that can be attached, by name.
+#[derive(Default)]
 pub(crate) struct Programs(BTreeMap<&'static str, Program>);
 
 /// Identifies programs: a hash of their object, of the pinned maps and of how they use them.
@@ -38,36 +42,67 @@ pub(crate) fn stamp(dir: &Path, step: Step) -> Result<u64, LbError> {
     Ok(mix(maps ^ shoal_maps::id(shoal_objects::SHOAL_HASH)))
 }
 
-/// Whether an earlier run left these programs.
-pub(crate) fn are_pinned(dir: &Path, stamp: u64) -> bool {
-    names().all(|name| path(dir, stamp, name).exists())
+/// Whether an earlier run left this group.
+pub(crate) fn is_pinned(dir: &Path, stamp: u64, group: ProgramGroup) -> bool {
+    group.attached().iter().all(|name| path(dir, stamp, name).exists())
+}
+
+/// The groups that any version has loaded or attached in this directory.
+pub(crate) fn groups_in_use(dir: &Path) -> Result<Groups, LbError> {
+    let group_of = |pin: &String| match pin.strip_prefix(PIN) {
+        Some(stamped) => ProgramGroup::of(stamped.split_once('-')?.1),
+        None if is_attachment(pin) => ProgramGroup::of(pin.split('-').nth(1)?),
+        None => None,
+    };
+    Ok(pins(dir)?.iter().filter_map(group_of).collect())
+}
+
+/// Unpins all earlier programs, and pins the private maps of the new ones. Those maps are no part
+/// of the layout, but groups that are loaded later must share them.
+pub(crate) fn begin_stamp(ebpf: &Ebpf, dir: &Path, stamp: u64) -> Result<(), LbError> {
+    for pin in pins(dir)?.into_iter().filter(|pin| pin.starts_with(PIN)) {
+        unpin(&dir.join(pin))?;
+    }
+    for (name, map) in ebpf.maps() {
+        // Constants are frozen, so each load creates its own.
+        if !name.starts_with(".rodata") && SHAPES.iter().all(|shape| shape.name != name) {
+            let path = path(dir, stamp, &format!("{PRIVATE_MAP}{name}"));
+            map.pin(&path).map_err(io::Error::other).map_err(failed("pin a map at", &path))?;
+        }
+    }
+    Ok(())
+}
+
+/// The pins of the private maps, by the maps' names.
+pub(crate) fn private_maps(dir: &Path, stamp: u64) -> Result<BTreeMap<String, PathBuf>, LbError> {
+    let prefix = pin_name(stamp, PRIVATE_MAP);
+    let entry = |pin: &String| Some((pin.strip_prefix(&prefix)?.to_owned(), dir.join(pin)));
+    Ok(pins(dir)?.iter().filter_map(entry).collect())
+}
+
+/// Pins newly loaded groups. Tail calls come first, so a group with all its pins is complete.
+pub(crate) fn pin(ebpf: &mut Ebpf, dir: &Path, stamp: u64, groups: &Groups) -> Result<(), LbError> {
+    for group in groups {
+        group.set_tail_calls(ebpf)?;
+    }
+    for name in groups.iter().flat_map(|group| group.attached()) {
+        let path = path(dir, stamp, name);
+        // An interrupted attempt may have left it.
+        unpin(&path)?;
+        let pinned = program(ebpf, name)?.pin(&path).map_err(io::Error::other);
+        pinned.map_err(failed("pin a program at", &path))?;
+    }
+    Ok(())
 }
 
 impl Programs {
-    /// Pins the loaded programs in place of earlier ones.
-    pub(crate) fn pin(ebpf: &mut Ebpf, dir: &Path, stamp: u64) -> Result<Programs, LbError> {
-        for pin in pins(dir)?.into_iter().filter(|pin| pin.starts_with(PIN)) {
-            unpin(&dir.join(pin))?;
-        }
-        attach::set_tail_calls(ebpf)?;
-        for name in names() {
-            let program =
-                ebpf.program_mut(name).ok_or(LbError::Missing { kind: "program", name })?;
-            let path = path(dir, stamp, name);
-            let pinned = program.pin(&path).map_err(io::Error::other);
-            pinned.map_err(failed("pin a program at", &path))?;
-        }
-        Programs::adopt(dir, stamp)
-    }
-
-    /// Adopts the pinned programs.
-    pub(crate) fn adopt(dir: &Path, stamp: u64) -> Result<Programs, LbError> {
-        let programs = names().map(|name| {
-            let program = open(name, &path(dir, stamp, name));
+    /// Adopts the pinned programs of these groups.
+    pub(crate) fn adopt(&mut self, dir: &Path, stamp: u64, groups: &Groups) -> Result<(), LbError> {
+        for name in groups.iter().flat_map(|group| group.attached()) {
             let refused = |e| LbError::Program { program: name, source: Box::new(e) };
-            Ok((name, program.map_err(refused)?))
-        });
-        Ok(Programs(programs.collect::<Result<_, LbError>>()?))
+            self.0.insert(name, open(name, &path(dir, stamp, name)).map_err(refused)?);
+        }
+        Ok(())
     }
 
     pub(crate) fn get(&mut self, name: &'static str) -> Result<&mut Program, LbError> {
@@ -75,12 +110,12 @@ impl Programs {
     }
 }
 
-fn names() -> impl Iterator<Item = &'static str> {
-    AT_CGROUP.into_iter().chain(AT_INTERFACES)
+fn pin_name(stamp: u64, name: &str) -> String {
+    format!("{PIN}{stamp:016x}-{name}")
 }
 
 fn path(dir: &Path, stamp: u64, name: &str) -> PathBuf {
-    dir.join(format!("{PIN}{stamp:016x}-{name}"))
+    dir.join(pin_name(stamp, name))
 }
 
 fn open(name: &str, path: &Path) -> Result<Program, ProgramError> {

@@ -8,9 +8,11 @@
 //! A new map takes over the old one's pin only when it has all entries, so a daemon may end at any
 //! point. The kernel frees the old map with the last program that uses it.
 use crate::{
-    LbError, attach, bpffs,
+    LbError, bpffs,
     flows::Step,
+    groups::{self, Groups},
     maps::{NO_EXIST, SHAPES},
+    programs::private_maps,
     raw_map::{RawMap, next_pin},
     sizes::{Growth, Machine, SMALL_CLUSTER},
 };
@@ -33,6 +35,8 @@ pub struct Resize {
     pub(crate) step: Step,
     /// Stamp of the programs that it replaces.
     pub(crate) replaces: u64,
+    /// The programs to load.
+    pub(crate) groups: Groups,
 }
 
 /// Verified programs with their new maps, not yet in use.
@@ -40,6 +44,14 @@ pub struct Resize {
 pub struct LoadedResize {
     pub(crate) plan: Resize,
     pub(crate) ebpf: Ebpf,
+}
+
+/// How new programs relate to the pinned ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Replace,
+    /// They run beside the pinned programs, and share all maps with them.
+    Extend,
 }
 
 /// A replaced map and its replacement.
@@ -54,13 +66,13 @@ impl Resize {
     /// # Errors
     /// When the kernel rejects a map or a program.
     pub fn load(self) -> Result<LoadedResize, LbError> {
-        let mut ebpf = self.open_maps()?;
-        attach::load(&mut ebpf)?;
+        let mut ebpf = self.open_maps(Purpose::Replace)?;
+        groups::load(&mut ebpf, &self.groups)?;
         Ok(LoadedResize { plan: self, ebpf })
     }
 
     /// Opens the object with the pinned maps. Missing maps are created and pinned.
-    pub(crate) fn open_maps(&self) -> Result<Ebpf, LbError> {
+    pub(crate) fn open_maps(&self, purpose: Purpose) -> Result<Ebpf, LbError> {
         let mut all = Sizes::new();
         for shape in SHAPES {
             let path = self.dir.join(shape.name);
@@ -74,7 +86,10 @@ impl Resize {
         let last_attempt = all["ATTEMPTS"] - 1;
         let last_cached_socket = all["SOCKET_CACHE"] - 1;
         let has_set_retval = u32::from(crate::host::has_set_retval());
+        let has_mirror = u32::from(self.step != Step::Settled);
+        let private = private_maps(&self.dir, self.replaces)?;
         let mut loader = crate::heap::loader();
+        loader.override_global("HAS_MIRROR", &has_mirror, true);
         loader.override_global("HAS_SET_RETVAL", &has_set_retval, true);
         loader.override_global("LAST_ATTEMPT", &last_attempt, true);
         loader.override_global("LAST_CACHED_SOCKET", &last_cached_socket, true);
@@ -84,7 +99,15 @@ impl Resize {
                 loader.map_pin_path(name, self.dir.join(name));
             }
         }
-        self.step.configure(&mut loader, &self.dir);
+        match purpose {
+            Purpose::Replace => self.step.configure(&mut loader, &self.dir),
+            // Once a step has begun, its table is pinned as `FLOWS` and its mirror is private.
+            Purpose::Extend => {
+                for (name, path) in &private {
+                    loader.map_pin_path(name, path.as_path());
+                }
+            }
+        }
         crate::heap::load_and_trim(loader, shoal_objects::SHOAL)
     }
 

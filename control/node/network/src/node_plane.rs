@@ -22,7 +22,7 @@ use crate::{
 use anyhow::{Context, Result, bail};
 use containers::read_record;
 use parking_lot::{Mutex, RwLock};
-use shoal_common::{boxed, spawn_blocking, supervised};
+use shoal_common::{boxed, supervised};
 use shoal_lb::{FlowSettings, Lb, LbConfig};
 use shoal_model::{ContainerAttachment, NetAddresses};
 use shoal_net::{DomainResolver, NetStatus};
@@ -172,31 +172,6 @@ impl NodePlane {
         }
     }
 
-    /// Loads the load balancer's programs if there is no data plane yet, because the kernel takes
-    /// seconds to verify them. They stay pinned, and the first data plane adopts them, so that the
-    /// first container or a join does not wait for that.
-    #[boxed]
-    pub async fn prepare(&self) {
-        // Meanwhile no data plane is started.
-        let owner = self.owner.write().await;
-        if !matches!(*owner, Owner::None) {
-            return;
-        }
-        let config = self.lb_config();
-        let loading = spawn_blocking(move || {
-            let served = Lb::serves(&config.bpf_root);
-            let loaded = Lb::open(&config).map(drop);
-            if loaded.is_err() && !served {
-                // What is left would look like programs that serve.
-                let _ = Lb::release(&config.bpf_root);
-            }
-            loaded
-        });
-        if let Ok(Err(error)) = loading.await {
-            tracing::warn!(%error, "cannot load the load balancer's programs in advance");
-        }
-    }
-
     /// Ends the node's own data plane. Containers, traffic and DNS continue. An agent must have
     /// ended before.
     #[boxed]
@@ -288,7 +263,10 @@ impl NodePlane {
             // lacks a requirement. If an earlier daemon's programs are attached, they stay in use
             // until [`Plane::run`] replaces them. Loading takes seconds, and the managers would
             // mark the node as down if its session started only after that.
-            plane.open()?;
+            plane.open().inspect_err(|_| {
+                // To the next attempt, what is left would look like programs that serve.
+                let _ = Lb::release(&self.config.bpf_root);
+            })?;
         }
         let status = plane.start_net().await.context("cannot start the overlay")?;
         Ok((plane, status))

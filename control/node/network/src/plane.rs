@@ -25,6 +25,7 @@ mod plain;
 mod plugins;
 mod policies;
 mod ports;
+mod programs;
 mod proxy;
 mod requests;
 mod routed;
@@ -113,6 +114,7 @@ pub struct Plane {
     /// `None` until it is open, and after the node has left the cluster.
     lb: Mutex<Option<Lb>>,
     lb_config: LbConfig,
+    load_failures: programs::LoadFailures,
     /// Whether the load balancer was opened.
     opened: watch::Sender<bool>,
     bans: Arc<Bans>,
@@ -250,6 +252,7 @@ impl Plane {
             links: Links::new()?,
             lb: Mutex::default(),
             lb_config,
+            load_failures: programs::LoadFailures::default(),
             opened: watch::channel(false).0,
             bans,
             net,

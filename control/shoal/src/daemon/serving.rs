@@ -20,7 +20,6 @@ use tokio::task::AbortHandle;
 pub(super) struct Tasks {
     scrape: AbortHandle,
     restarts: AbortHandle,
-    preparation: AbortHandle,
 }
 
 /// Resumes the data plane, serves the metrics, writes the pid file and restarts single containers.
@@ -33,8 +32,6 @@ pub(super) async fn start_tasks(
     if let Some(plugins) = shoal_network::DataPlane::plugins(&*node.plane) {
         background.chores.spawn(boxed(plugins.run()));
     }
-    let prepared = Arc::clone(&node.plane);
-    let preparation = spawn(async move { prepared.prepare().await }).abort_handle();
     let scrape = metrics::serve(arguments.metrics_addr, Arc::clone(&node.membership)).await;
     if let Some(pidfile) = &arguments.pidfile
         && let Err(error) = fs::write(pidfile, format!("{}\n", std::process::id()))
@@ -46,7 +43,7 @@ pub(super) async fn start_tasks(
     // The API does not wait for containers that are started again.
     let restarted = node.containers.clone();
     let restarts = spawn(async move { restarted.resume().await }).abort_handle();
-    Tasks { scrape: scrape.abort_handle(), restarts, preparation }
+    Tasks { scrape: scrape.abort_handle(), restarts }
 }
 
 pub(super) fn api_context(arguments: &DaemonArguments, engine: Engine, node: &Node) -> ApiContext {
@@ -121,8 +118,6 @@ pub(super) async fn shut_down(
     background.chores.abort_all();
     tasks.scrape.abort();
     tasks.restarts.abort();
-    // It holds the data plane's lock while the kernel verifies programs.
-    tasks.preparation.abort();
     background.features.prepare_restart().await;
     node.membership.shutdown().await;
     node.plane.shutdown().await;

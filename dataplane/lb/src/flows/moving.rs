@@ -66,7 +66,6 @@ impl Step {
         };
         loader.map_pin_path(for_old, dir.join(FLOWS));
         loader.map_pin_path(for_new, next_pin(dir, FLOWS));
-        loader.override_global("HAS_MIRROR", &1_u32, true);
     }
 
     /// Call this before the programs of this step are attached.

@@ -1,11 +1,11 @@
 //! Replaces maps while the load balancer runs; see [`crate::resize`].
 use super::Lb;
 use crate::{
-    LbError, LoadedResize, Resize, attach, bpffs,
+    LbError, LoadedResize, ProgramGroup, Resize, attach, bpffs,
     flows::Step,
     maps::{Maps, take},
     plain,
-    programs::{Programs, stamp},
+    programs::{self, stamp},
     resize::{catch_up, outgrown, warn_of_evictions},
     sizes::{SMALL_CLUSTER, largest_table},
 };
@@ -24,13 +24,14 @@ impl Lb {
         self.plan_resize_for(entries > SMALL_CLUSTER as usize / 2)
     }
 
-    /// Switches to the new maps and programs, unless another resize has overtaken this one.
+    /// Switches to the new maps and programs, unless another resize or a newly loaded group has
+    /// overtaken this one.
     ///
     /// # Errors
     /// When the kernel rejects a change. Then the next plan replaces the programs again.
     pub fn finish_resize(&mut self, loaded: LoadedResize) -> Result<(), LbError> {
         let LoadedResize { plan, mut ebpf } = loaded;
-        if plan.replaces != self.stamp {
+        if plan.replaces != self.stamp || plan.groups != self.groups {
             return Ok(());
         }
         let cgroup = bpffs::open_cgroup(&self.cgroup)?;
@@ -44,9 +45,13 @@ impl Lb {
         self.stamp = stamp(&self.dir, plan.step)?;
         // Closing the old maps takes time, so that waits until the programs are replaced.
         let _old_maps = mem::replace(&mut self.maps, Maps::take(&mut ebpf)?);
-        self.programs = Programs::pin(&mut ebpf, &self.dir, self.stamp)?;
+        programs::begin_stamp(&ebpf, &self.dir, self.stamp)?;
+        programs::pin(&mut ebpf, &self.dir, self.stamp, &self.groups)?;
+        self.programs.adopt(&self.dir, self.stamp, &self.groups)?;
         catch_up(&replaced)?;
-        attach::at_cgroup(&mut self.programs, &self.dir, &self.cgroup, &cgroup)?;
+        if self.groups.contains(&ProgramGroup::Containers) {
+            attach::at_cgroup(&mut self.programs, &self.dir, &self.cgroup, &cgroup)?;
+        }
         attach::adopt_attachments(&mut self.programs, &self.dir)?;
         catch_up(&replaced)?;
         drop(owners);
@@ -84,6 +89,13 @@ impl Lb {
             return Ok(None);
         }
         let dir = self.dir.clone();
-        Ok(Some(Resize { dir, machine: self.machine, sizes, step, replaces: self.stamp }))
+        Ok(Some(Resize {
+            dir,
+            machine: self.machine,
+            sizes,
+            step,
+            replaces: self.stamp,
+            groups: self.groups.clone(),
+        }))
     }
 }

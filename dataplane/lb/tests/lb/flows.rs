@@ -88,7 +88,8 @@ fn an_interrupted_move_is_finished() {
 fn connections_outlive_a_change_of_the_layout() {
     const UPLINK: u32 = 5;
     bench("former", |bench| {
-        drop(open(bench, 4_096));
+        // Only a layout with attached programs has connections to take over.
+        open(bench, 4_096).load_group(shoal_lb::ProgramGroup::Containers).unwrap();
         // Layout 6 had the task's key where the interface is today.
         let reply = Flow { action: FlowAction::MeshReply as u32, ingress_task: 77, ..flow(THEN) };
         let by_other_node = Flow { node: Address::v4([10, 0, 0, 2]), ..reply };

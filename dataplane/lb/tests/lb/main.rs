@@ -8,6 +8,7 @@ mod flows;
 mod host_users;
 mod kernel;
 mod leaving;
+mod loading;
 mod model;
 mod tables;
 mod xdp;

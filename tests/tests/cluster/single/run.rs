@@ -5,8 +5,7 @@ use crate::{
     fixture::{SPARE, cluster},
     traces::{traces, wait_until_gone},
 };
-use anyhow::ensure;
-use shoal_tests::{Cluster, WEB_IMAGE, patiently, wait_for};
+use shoal_tests::WEB_IMAGE;
 use std::{fs, io::Write as _, os::unix::fs::PermissionsExt as _, process::Stdio, thread};
 
 #[test]
@@ -19,23 +18,6 @@ fn a_container_prints_and_leaves_nothing() {
     assert_eq!(docker.run(&[], &["echo", "hi"]).ok().unwrap(), "hi");
     assert_eq!(docker.ok(&["ps", "-aq", "--filter", FILTER]), "");
     wait_until_gone(docker.node, &before);
-}
-
-#[test]
-fn the_first_container_does_not_wait_for_the_data_planes_programs() {
-    let cluster = Cluster::builder().nodes(1).start().unwrap();
-    let node = cluster.node(0);
-    // The file system with the programs is mounted in the node's own namespace.
-    let pins = format!("/proc/{}/root{}", node.holder(), node.bpf_root().display());
-    wait_for("the programs", patiently(), || {
-        let layouts =
-            fs::read_dir(&pins)?.filter_map(|layout| fs::read_dir(layout.ok()?.path()).ok());
-        let mut pins = layouts.flatten().flatten().map(|pin| pin.file_name());
-        let loaded = pins.any(|pin| pin.to_string_lossy().ends_with("from_container"));
-        ensure!(loaded, "they are not loaded yet");
-        Ok(())
-    })
-    .unwrap();
 }
 
 #[test]

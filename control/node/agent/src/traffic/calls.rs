@@ -54,7 +54,7 @@ async fn read(
     let observer = match observer {
         Some(observer) => observer,
         None => {
-            let started = CallObserver::start(Arc::clone(&context.plane));
+            let started = CallObserver::start(Arc::clone(&context.plane)).await;
             observer.insert(started.context("cannot count connections")?)
         }
     };

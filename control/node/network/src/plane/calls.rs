@@ -53,7 +53,9 @@ impl Plane {
 
 impl CallObserver {
     /// Attaches the programs that count connections. Fails until the load balancer is open.
-    pub fn start(plane: Arc<Plane>) -> Result<CallObserver> {
+    pub async fn start(plane: Arc<Plane>) -> Result<CallObserver> {
+        // The counters must be attached after the socket programs, whose decisions they read.
+        plane.load_programs(shoal_lb::ProgramGroup::Containers).await?;
         let cgroup = plane.with_lb(|lb| Ok(lb.cgroup().to_owned()))?;
         Ok(CallObserver {
             plane,

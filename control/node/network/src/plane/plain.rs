@@ -179,6 +179,7 @@ impl Plane {
             }
             return Ok(None);
         };
+        self.load_programs(shoal_lb::ProgramGroup::Plain).await?;
         let known = *device.get_or_insert(0);
         // A socket lists one thing at a time, so this task cannot share the data plane's.
         let links = Links::new()?;

@@ -164,6 +164,8 @@ impl Plane {
         mtu: u32,
     ) -> Result<PathBuf> {
         self.opened().await;
+        // First, so that no veth exists without the programs that enforce its access rules.
+        self.load_programs(shoal_lb::ProgramGroup::Containers).await?;
         let container_ifname = &new.veth_ifname().to_owned();
         let NewEndpoint { mac, networks, mut attachments, ports, max_mtu, resolvers, .. } = new;
         let (mut container, mut children) = (new.container, new.children);

@@ -52,7 +52,9 @@ impl Ground {
     }
 
     pub(super) fn open(&self) -> anyhow::Result<Lb> {
-        Ok(Lb::open(&self.config)?)
+        let mut lb = Lb::open(&self.config)?;
+        lb.load_group(shoal_lb::ProgramGroup::Containers)?;
+        Ok(lb)
     }
 
     /// Moves this process into the control group to which the load balancer's socket programs are
