@@ -6,6 +6,7 @@ mod loss;
 mod peers;
 mod routes;
 mod services;
+mod start;
 mod writes;
 
 use crate::report::Row;
@@ -24,6 +25,8 @@ pub(crate) enum Part {
     Loss,
     /// Write through the API
     Writes,
+    /// Start, join and restart a node (an earlier program: SHOAL_EARLIER)
+    Start,
 }
 
 /// Runs all parts, or one.
@@ -42,6 +45,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Writes) {
         rows.extend(writes::rows(runs, quick)?);
+    }
+    if wanted(Part::Start) {
+        rows.extend(start::rows(runs)?);
     }
     Ok(rows)
 }
