@@ -245,6 +245,7 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
         assigned_generic_resources,
         host_ports,
         host_addresses,
+        empty_volumes,
     } = task;
     let service = state.services.get(service_id);
     let labels = service.and_then(|s| s.spec.labels.as_ref());
@@ -257,7 +258,7 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
     let of_job = (made_by, job_iteration, assigned_generic_resources, host_ports, host_addresses);
     let image = image_id(service, task);
     let of_others = (service_name(service, name), labels, on, registry_auth(service, task), image);
-    let volumes = service.map(|service| own_volumes(service, task));
+    let volumes = (service.map(|service| own_volumes(service, task)), empty_volumes);
     let mut hasher = Hashing(DefaultHasher::new());
     serde_json::to_writer(&mut hasher, &(of_task, of_job, of_others, volumes, lacks_addresses))
         .expect("it has text keys and plain values only");

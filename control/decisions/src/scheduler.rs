@@ -351,6 +351,7 @@ impl<'a> Call<'a> {
             id: task.id.clone(),
             replaces: task.replaces.clone(),
             expectation: task.expectation.clone(),
+            empty_volumes: task.empty_volumes.clone(),
             service_id: task.service_id.clone(),
             node_id: Some(node.id.clone()),
             spec: task.spec.clone(),

@@ -12,6 +12,7 @@
 //! | `anonymous` | anonymous volumes that pass to the next task |
 //! | `claims` | makes and drops claims, for the orchestrator |
 //! | `placement` | where a task may run and why it waits, for the scheduler |
+//! | `losses` | tasks that wait on their node for a volume that was deleted |
 //! | `choice` | an operator's choice of a copy, and the list of current ones |
 //! | `moves` | the steps by which the current copy passes to another node |
 //! | `course` | the order of those steps, further attempts, and giving up |
@@ -24,6 +25,7 @@ mod claims;
 pub mod course;
 pub mod generations;
 pub(crate) mod host_paths;
+pub(crate) mod losses;
 mod mounts;
 pub mod moves;
 mod placement;

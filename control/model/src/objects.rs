@@ -254,6 +254,12 @@ pub struct NodeDescription {
     /// Whether it has a standby copy or a lease. A restored state may know of neither.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_standby_duties: bool,
+    /// By the id of a task, the lost volumes for which it waits on this node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub awaited_volumes: BTreeMap<String, Vec<String>>,
+    /// The kept anonymous volumes that it has lost, in order. They still keep their tasks here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_anonymous_volumes: Vec<String>,
     /// Whether it mounts project files, and keeps tasks with their host paths.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_binds: bool,

@@ -265,6 +265,9 @@ pub struct Task {
     /// ports and another label by the time that the task starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_addresses: Option<Box<str>>,
+    /// The lost volumes without whose data an operator lets it start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub empty_volumes: Vec<String>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]

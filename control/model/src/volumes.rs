@@ -93,6 +93,12 @@ impl Node {
         mark.copied().unwrap_or_default()
     }
 
+    /// The lost volumes for which a task waits on this node.
+    pub fn volumes_awaited_by(&self, task: &str) -> &[String] {
+        let awaited = self.description.as_ref().and_then(|said| said.awaited_volumes.get(task));
+        awaited.map_or(&[], Vec::as_slice)
+    }
+
     /// Whether the node has volumes that it does not report.
     pub fn has_unreported_volumes(&self) -> bool {
         self.description.as_ref().is_some_and(|d| d.volumes.len() >= MAX_REPORTED_VOLUMES)

@@ -157,7 +157,7 @@ impl Volumes {
     ) -> Result<Option<String>, VolumeError> {
         let (root, name) = (&self.shared.root, &incoming.name.clone());
         File::open(root).and_then(|root| Ok(syncfs(root)?)).at("sync", root)?;
-        let Some(volume) = self.known(name) else {
+        let Some(volume) = self.with_content(name) else {
             if let Some(generation) = source {
                 Mark { generation, superseded: true, ..Mark::default() }
                     .write(&incoming.directory)?;
@@ -190,17 +190,47 @@ impl Volumes {
                 (incoming.directory, incoming.is_temporary) = (other.clone(), true);
             }
         }
-        renameat_with(CWD, other.join(DATA), CWD, &content, RenameFlags::EXCHANGE)
-            .at("replace", &content)?;
-        sync_directory(&other).and_then(|()| sync_directory(&self.directory(name)))?;
+        self.exchange(name, &other)?;
         if source.is_none() && is_move {
-            self.clear_mark(name)?;
+            // A leader of an earlier version has moved it here, and will give no mark.
+            self.replace_mark(name, Mark::default())?;
         }
         Ok(kept)
     }
 
+    /// Swaps a volume's content with the content of another volume's directory.
+    pub(crate) fn exchange(&self, name: &str, other: &Path) -> Result<(), VolumeError> {
+        let own = self.directory(name);
+        let content = own.join(DATA);
+        renameat_with(CWD, other.join(DATA), CWD, &content, RenameFlags::EXCHANGE)
+            .at("replace", &content)?;
+        sync_directory(other).and_then(|()| sync_directory(&own))?;
+        self.set_substituted(name, false)
+    }
+
+    /// Moves a complete directory's content and mark to a volume whose own content was deleted.
+    /// The rest of the volume's directory stays, since an operator may have put files there.
+    fn refill(&self, volume: &Volume, directory: &Path) -> Result<(), VolumeError> {
+        let own = self.directory(&volume.name);
+        let state = volume.state.lock();
+        if state.gone || !self.is_deleted(volume) {
+            return Err(refusal(&volume.name, "it was removed or restored meanwhile"));
+        }
+        record::repair(&own, &volume.record)?;
+        self.forget_handover(&volume.name)?;
+        self.replace_mark(&volume.name, Mark::read(directory))?;
+        fs::rename(directory.join(DATA), own.join(DATA)).at("restore", &own)?;
+        sync_directory(&own).and_then(|()| sync_directory(&self.shared.root))?;
+        discard(directory);
+        self.shared.changes.send_modify(|count| *count += 1);
+        self.set_substituted(&volume.name, false)
+    }
+
     /// Makes a complete directory a volume.
     pub(crate) fn add(&self, name: &str, directory: &Path) -> Result<(), VolumeError> {
+        if let Some(volume) = self.known(name).filter(|volume| self.is_deleted(volume)) {
+            return self.refill(&volume, directory);
+        }
         let record = record::read(directory)?.ok_or_else(|| refusal(name, "the copy is gone"))?;
         let (volume, to) =
             (Volume::new(name.to_owned(), record, Mark::read(directory)), self.directory(name));
@@ -214,7 +244,8 @@ impl Volumes {
         }
         self.shared.changes.send_modify(|n| *n += 1);
         self.publish(&volume, "create", None);
-        sync_directory(&self.shared.root)
+        sync_directory(&self.shared.root)?;
+        self.set_substituted(name, false)
     }
 }
 

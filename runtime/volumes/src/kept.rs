@@ -5,12 +5,10 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use chrono::{DateTime, Utc};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 use shoal_common::kept_volumes::{KeptName, Reason, TIME_FORMAT};
 
-use crate::error::{IoContext, VolumeError};
-use crate::incoming::{refusal, sync_directory};
-use crate::record::DATA;
+use crate::error::VolumeError;
+use crate::incoming::refusal;
 use crate::volumes::Volumes;
 
 impl Volumes {
@@ -35,10 +33,9 @@ impl Volumes {
     /// If a container uses one of the two volumes, or the disk fails.
     pub fn reinstate(&self, kept: &str) -> Result<Option<String>, VolumeError> {
         let name = self.check_reinstatable(kept)?;
-        let Some(volume) = self.known(name) else {
+        let Some(volume) = self.with_content(name) else {
             return self.rename(kept, name).map(|()| None);
         };
-        let content = self.content(name)?;
         let state = volume.state.lock();
         if let Some(container) = state.mounted_for.keys().next() {
             return Err(crate::incoming::in_use(name, container));
@@ -47,10 +44,7 @@ impl Volumes {
         // In this order no crash leaves the former content under the time of the kept one.
         let replaced = replaced_name(name);
         self.rename(kept, &replaced)?;
-        let other = self.directory(&replaced);
-        renameat_with(CWD, other.join(DATA), CWD, &content, RenameFlags::EXCHANGE)
-            .at("replace", &content)?;
-        sync_directory(&other).and_then(|()| sync_directory(&self.directory(name)))?;
+        self.exchange(name, &self.directory(&replaced))?;
         Ok(Some(replaced))
     }
 

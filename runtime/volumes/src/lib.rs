@@ -23,6 +23,7 @@ mod incoming;
 mod info;
 mod kept;
 mod local;
+mod losses;
 mod marks;
 mod mount_table;
 mod mounting;

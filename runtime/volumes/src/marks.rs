@@ -127,11 +127,9 @@ impl Volumes {
         })
     }
 
-    /// For content that a leader of an earlier version has moved here. It will give no mark.
-    pub(crate) fn clear_mark(&self, name: &str) -> Result<(), VolumeError> {
-        self.edit_mark(name, |_, directory| {
-            Mark::default().write(directory).map(|()| Mark::default())
-        })
+    /// For new content, to which the former mark does not apply.
+    pub(crate) fn replace_mark(&self, name: &str, mark: Mark) -> Result<(), VolumeError> {
+        self.edit_mark(name, |_, directory| mark.write(directory).map(|()| mark))
     }
 
     /// Forgets what only the last leader has said: the next one may have an earlier state.

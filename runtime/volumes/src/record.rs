@@ -66,6 +66,10 @@ pub(crate) fn create(root: &Path, name: &str, record: &Record) -> Result<(), Vol
 }
 
 pub(crate) fn write(new: &Path, record: &Record) -> Result<(), VolumeError> {
+    // The directory of all volumes may have been deleted under the daemon.
+    if let Some(root) = new.parent() {
+        DirBuilder::new().recursive(true).mode(ROOT_MODE).create(root).at("create", root)?;
+    }
     // A container that has the directory of all volumes bound may pass through this one as any user.
     DirBuilder::new().mode(0o711).create(new).at("create", new)?;
     if record.driver == LOCAL {
@@ -74,6 +78,16 @@ pub(crate) fn write(new: &Path, record: &Record) -> Result<(), VolumeError> {
         fs::set_permissions(&data, fs::Permissions::from_mode(0o755))
             .at("set the mode of", &data)?;
     }
+    write_file(new, record)
+}
+
+/// Brings back a volume's directory and record, if they were deleted, but not its content.
+pub(crate) fn repair(volume: &Path, record: &Record) -> Result<(), VolumeError> {
+    DirBuilder::new().recursive(true).mode(0o711).create(volume).at("create", volume)?;
+    if volume.join(RECORD).exists() { Ok(()) } else { write_file(volume, record) }
+}
+
+fn write_file(new: &Path, record: &Record) -> Result<(), VolumeError> {
     let path = new.join(RECORD);
     let mut file =
         File::options().write(true).create_new(true).mode(0o600).open(&path).at("create", &path)?;

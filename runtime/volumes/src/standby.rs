@@ -5,7 +5,6 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 use shoal_common::{Durability, replace_file};
 
 use crate::error::{IoContext, VolumeError};
@@ -65,11 +64,13 @@ impl Volumes {
         if !copy.try_exists().at("find", copy)? {
             return Ok(());
         }
-        let Some(volume) = self.known(name) else {
+        let Some(volume) = self.with_content(name) else {
             Mark { generation, superseded: true, ..Mark::default() }.write(copy)?;
             return self.add(name, copy);
         };
-        let (content, data, note) = (self.content(name)?, copy.join(DATA), copy.join(INODE));
+        self.content(name)?;
+        let data = copy.join(DATA);
+        let note = copy.join(INODE);
         let state = volume.state.lock();
         if let Some(container) = state.mounted_for.keys().next() {
             return Err(in_use(name, container));
@@ -81,8 +82,7 @@ impl Volumes {
             replace_file(&note, inode.as_bytes(), Durability::PowerCut).at("write", &note)?;
         }
         if fs::read_to_string(&note).at("read", &note)? == inode {
-            renameat_with(CWD, &data, CWD, &content, RenameFlags::EXCHANGE)
-                .at("replace", &content)?;
+            self.exchange(name, copy)?;
         }
         sync_directory(copy).and_then(|()| sync_directory(&self.directory(name)))?;
         self.add(&crate::kept::replaced_name(name), copy)

@@ -14,6 +14,7 @@ use tokio::sync::{broadcast, watch};
 use crate::error::VolumeError;
 use crate::events::{MAX_QUEUED, VolumeEvent};
 use crate::info::{HeldVolume, Listing, NewVolume, Pruned, VolumeInfo};
+use crate::losses::Users;
 use crate::marks::Mark;
 use crate::name::{ANONYMOUS_LABEL, anonymous_name, check_name, check_plugin_name, directory_of};
 use crate::options::{check_options, masked};
@@ -54,6 +55,7 @@ pub(crate) struct Shared {
     /// Never held while the disk works.
     pub(crate) host_paths: Mutex<BTreeSet<String>>,
     pub(crate) saving_host_paths: Mutex<()>,
+    pub(crate) users: Users,
     /// Counts volumes that were created, marked or removed.
     pub(crate) changes: watch::Sender<u64>,
     pub(crate) events: broadcast::Sender<Arc<VolumeEvent>>,
@@ -78,6 +80,7 @@ impl Volumes {
             host_paths: Mutex::new(crate::host_paths::load(&config.root)?),
             protected: Mutex::default(),
             saving_host_paths: Mutex::default(),
+            users: Users::load(&config.root)?,
             changes: watch::Sender::new(0),
             events: broadcast::Sender::new(MAX_QUEUED),
         };
@@ -160,7 +163,9 @@ impl Volumes {
                 }
                 table.insert(new.name.clone(), Arc::clone(&volume));
             }
-            if let Err(e) = self.make(&volume, container.is_some()) {
+            // An operator creates a volume on purpose, but a container only because it is missing.
+            let noted = self.set_substituted(&volume.name, container.is_some());
+            if let Err(e) = noted.and_then(|()| self.make(&volume, container.is_some())) {
                 state.gone = true;
                 self.shared.table.lock().remove(&new.name);
                 return Err(e);
@@ -208,6 +213,11 @@ impl Volumes {
 
     pub(crate) fn known(&self, name: &str) -> Option<Arc<Volume>> {
         self.shared.table.lock().get(name).cloned()
+    }
+
+    /// The volume, unless its directory was deleted.
+    pub(crate) fn with_content(&self, name: &str) -> Option<Arc<Volume>> {
+        self.known(name).filter(|volume| !self.is_deleted(volume))
     }
 
     pub(crate) fn data(&self, name: &str) -> PathBuf {
@@ -314,12 +324,13 @@ impl Volumes {
     /// The volumes whose content may be on this host only, in order. The scheduler places tasks by
     /// them. Host paths are among them, and anonymous volumes only if they are kept.
     pub fn held(&self) -> Vec<HeldVolume> {
-        let table = self.shared.table.lock();
-        let held = table.values().filter_map(|volume| {
+        let all = Vec::from_iter(self.shared.table.lock().values().cloned());
+        let held = all.iter().filter_map(|volume| {
             let device = volume.is_local().then(|| volume.device())?;
             let anonymous = volume.record.labels.get(ANONYMOUS_LABEL);
             let is_held = anonymous.is_none_or(|value| value == crate::KEPT_ANONYMOUS)
-                && device.as_ref().is_none_or(|device| device.is_of_this_host());
+                && device.as_ref().is_none_or(|device| device.is_of_this_host())
+                && !self.is_deleted(volume);
             is_held.then(|| HeldVolume {
                 name: volume.name.clone(),
                 labels: volume.record.labels.clone(),
@@ -374,6 +385,10 @@ impl Volumes {
         }
         let _marking = volume.marking.lock();
         record::delete(&self.shared.root, name)?;
+        let is_old_copy = volume.mark.lock().superseded;
+        if is_old_copy {
+            self.note_unneeded(name);
+        }
         state.gone = true;
         self.shared.table.lock().remove(name);
         drop(state);
@@ -408,6 +423,7 @@ impl Volumes {
             let bytes = size(&info.mountpoint);
             match self.remove(&name, false) {
                 Ok(()) => {
+                    self.note_unneeded(&name);
                     pruned.removed.push(name);
                     pruned.bytes += bytes;
                 }

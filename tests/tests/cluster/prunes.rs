@@ -4,6 +4,7 @@ use crate::{
     fixture::{own_swarm, sh, sh_until},
     status::advised,
 };
+use shoal_tests::patiently;
 
 const PRUNE: &str = "shoal system prune -af --volumes 2>&1; shoal volume prune -af 2>&1";
 const HOLDINGS: &str = "echo $(shoal volume ls -q; shoal images --format '{{.Repository}}')";
@@ -40,4 +41,33 @@ fn a_prune_leaves_what_a_service_without_tasks_needs() {
     sh_until(manager, "shoal service scale -d db=1", "db");
     sh_until(manager, "shoal status", "is gone from there");
     advised(manager, "volume-unavailable", "service db").follow("shoal volume start-empty *", &[]);
+}
+
+#[test]
+fn tasks_wait_for_a_shared_volume_that_was_deleted_by_hand() {
+    let cluster = own_swarm(1);
+    let node = cluster.node(0);
+    let delete = |command: &str| {
+        cluster.wait_for_tasks("web", 2, patiently()).unwrap();
+        sh(node, "shoal service scale -d web=0");
+        sh_until(node, "shoal ps -aq | wc -l", "0");
+        sh(node, &format!("shoal volume backup pages >pages.tar && {command}"));
+        sh(node, "shoal service scale -d web=2");
+        sh_until(node, "shoal status", "2 tasks cannot start");
+        assert_eq!(sh(node, "shoal ps -aq"), "");
+    };
+    sh(node, "shoal volume create pages; touch volumes/pages/_data/page");
+    sh(
+        node,
+        "shoal service create -d --name web --replicas 2 --mount src=pages,dst=/d shoal-web:1",
+    );
+
+    delete("rm -r volumes/pages");
+    advised(node, "volume-unavailable", "service web")
+        .follow("shoal volume restore --node * -i FILE *", &[("FILE", "pages.tar")]);
+    assert_eq!(sh(node, "ls volumes/pages/_data"), "page");
+
+    delete("shoal volume rm pages");
+    advised(node, "volume-unavailable", "service web").follow("shoal volume start-empty *", &[]);
+    cluster.wait_for_tasks("web", 2, patiently()).unwrap();
 }

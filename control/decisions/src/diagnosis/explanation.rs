@@ -271,6 +271,7 @@ fn next_task(state: &State, service: &Service, now: Timestamp) -> Task {
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
         host_addresses: None,
+        empty_volumes: Vec::new(),
         lacks_addresses: false,
     }
 }

@@ -1,10 +1,10 @@
 //! Tasks that wait for a volume, and tasks that run on another copy than the current one.
-use super::{finding, plural, services::is_stopped};
-use crate::volumes::{Volumes, generations, mounts_data, moves};
+use super::{finding, nodes::selector, plural, services::is_stopped};
+use crate::volumes::{Volumes, Wait, generations, losses::Held, mounts_data, moves};
 use shoal_labels::DISPOSABLE;
 use shoal_model::{Fault, Finding, MovePhase, Service, ServiceTaskCounts, Severity, State, Task};
 
-/// A task waits for the node of its volume.
+/// A task waits for the node of its volume, or for a volume that is gone.
 pub(super) fn unavailable(
     state: &State,
     volumes: &Volumes<'_>,
@@ -12,6 +12,8 @@ pub(super) fn unavailable(
 ) -> Option<Finding> {
     let tasks = with_volumes(state, service).filter(|task| task.awaits_scheduling());
     let waits = tasks.filter_map(|task| Some((task, volumes.wait(task)?)));
+    let held = state.tasks_of_service(&service.id).filter_map(|task| Held::of(state, task));
+    let waits = waits.chain(held.map(|held| (held.task, wait_on_node(state, &held))));
     // Without a remedy the wait ends by itself, or has its cause in another service.
     let waits: Vec<_> = waits.filter(|(_, wait)| !wait.remedy.is_empty()).collect();
     let (first, wait) = waits.iter().min_by_key(|(task, _)| (task.meta.created, task.slot))?;
@@ -21,6 +23,22 @@ pub(super) fn unavailable(
     let object = format!("service {}", service.name());
     let found = finding(severity, Fault::VolumeUnavailable, &object, what, wait.remedy.clone());
     Some(Finding { since: Some(first.meta.created), ..found })
+}
+
+fn wait_on_node(state: &State, held: &Held<'_>) -> Wait {
+    let name = &held.volumes[0];
+    let node = selector(state, held.node);
+    let all = held.volumes.join(" ");
+    Wait {
+        what: format!(
+            "volume {name} was on {}, and its data is gone from there",
+            held.node.hostname()
+        ),
+        remedy: format!(
+            "restore a backup: `shoal volume restore --node {node} -i FILE {name}`, or start \
+             without the data: `shoal volume start-empty {all}`"
+        ),
+    }
 }
 
 /// A task began on its node before the volume had an owner, or under an earlier version. It is not

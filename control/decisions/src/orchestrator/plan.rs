@@ -202,6 +202,7 @@ impl<'a> Plan<'a> {
             assigned_generic_resources: Vec::new(),
             host_ports: Vec::new(),
             host_addresses: None,
+            empty_volumes: Vec::new(),
             lacks_addresses: false,
             made_by: new.made_by,
             restarts: new.restarts,

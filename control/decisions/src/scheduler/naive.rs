@@ -347,6 +347,7 @@ fn task(id: String, service: &Service, version: u64, slot: u64) -> Task {
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
         host_addresses: None,
+        empty_volumes: Vec::new(),
         lacks_addresses: false,
         made_by: Default::default(),
         restarts: 0,

@@ -12,6 +12,14 @@ pub(crate) fn are_kept(service: &Service) -> bool {
 
 fn has_prefix(node: &Node, prefix: &str) -> bool {
     let names = node.description.as_ref().map_or(&[][..], |said| &said.volumes);
+    lists_prefix(names, prefix)
+}
+
+fn has_lost(node: &Node, prefix: &str) -> bool {
+    node.description.iter().any(|said| lists_prefix(&said.lost_anonymous_volumes, prefix))
+}
+
+fn lists_prefix(names: &[String], prefix: &str) -> bool {
     let first = names.partition_point(|name| name.as_str() < prefix);
     names.get(first).is_some_and(|name| name.starts_with(prefix))
 }
@@ -30,14 +38,23 @@ pub(super) fn home<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
 }
 
 /// The node whose anonymous volumes of this slot were used last. Without tasks, a live one wins.
+/// A node that has lost them counts too, because the task would start empty anywhere else.
 pub(crate) fn holder<'a>(state: &'a State, service: &Service, slot: u64) -> Option<&'a Node> {
     let prefix = anonymous_prefix(&service.id, slot);
     let last_use = |node: &&Node| {
         let on_node = state.tasks_of_node(&node.id);
         let of_slot = on_node.filter(|it| it.service_id == service.id && it.slot == slot);
-        (of_slot.map(|earlier| earlier.meta.created).max(), node.status.state != NodeState::Down)
+        (
+            of_slot.map(|earlier| earlier.meta.created).max(),
+            node.status.state != NodeState::Down,
+            has_prefix(node, &prefix),
+        )
     };
-    state.nodes.values().filter(|node| has_prefix(node, &prefix)).max_by_key(last_use)
+    state
+        .nodes
+        .values()
+        .filter(|node| has_prefix(node, &prefix) || has_lost(node, &prefix))
+        .max_by_key(last_use)
 }
 
 /// Whether a task that no claim holds can still run on this node.

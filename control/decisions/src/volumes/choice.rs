@@ -1,7 +1,7 @@
 //! An operator's choice of the current copy of a volume, and the list of current copies.
 use super::{
     claims::{self, ClaimEdits},
-    generations, mounts,
+    generations, losses, mounts,
     placement::{Constraints, Home, Volumes},
 };
 use crate::scheduler::candidates;
@@ -94,7 +94,10 @@ pub fn choose_copy<'a>(
             return Err(VolumeError::HostPath(volume.to_owned()));
         }
         (None, Some((service, task))) => node_for_empty(state, service, task, volume, now)?,
-        (None, None) => return Err(VolumeError::NoneWaits(volume.to_owned())),
+        (None, None) => {
+            return losses::release(state, volume)
+                .ok_or_else(|| VolumeError::NoneWaits(volume.to_owned()));
+        }
     };
     // The id of a node, or the host name of a removed one.
     let awaited = waiting.and_then(|(service, task)| {
@@ -136,7 +139,10 @@ pub fn choose_copy<'a>(
     changes
         .extend(without_stranded(state, |c| c.volume == volume && services.contains(&*c.service)));
     let is_left = |node: &str| node != chosen.id && given_up(node);
-    changes.extend(users.iter().filter_map(|(_, task)| displaced(task, is_left, now)));
+    changes.extend(users.iter().filter_map(|(_, task)| match node {
+        Some(_) => displaced(task, is_left, now),
+        None => displaced(&losses::without_data(task, volume), is_left, now),
+    }));
     Ok((changes, chosen))
 }
 

@@ -5,7 +5,7 @@
 //! then *disputed*: no task starts with it and no copy is removed, until an operator chooses one.
 use super::{
     claims::{self, Claim},
-    mounts,
+    losses, mounts,
     placement::{Volumes, Wait},
 };
 use shoal_model::{
@@ -244,8 +244,8 @@ pub fn of_arrival(state: &State, volume: &str) -> u64 {
     if copies.has_marks() { copies.newest() } else { 0 }
 }
 
-/// Stops the tasks that were placed on an outdated copy before that was known. Their successors wait.
-/// `None` if no such copy is claimed, which holds until a node changes.
+/// Stops the tasks that were placed on an outdated or deleted copy before that was known. Their
+/// successors wait. `None` if no such copy is claimed, which holds until a node changes.
 pub fn stop_outdated(state: &State, now: Timestamp) -> Option<Vec<Change>> {
     let (volumes, mut found) = (Volumes::of(state), None);
     for name in claimed_volumes(state) {
@@ -262,6 +262,9 @@ pub fn stop_outdated(state: &State, now: Timestamp) -> Option<Vec<Change>> {
             let tasks = state.tasks_of_node(&node.id).filter(|t| claims::is_live(t)).filter(mounts);
             found.get_or_insert_with(BTreeMap::new).extend(tasks.map(|task| (&task.id, task)));
         }
+    }
+    for held in losses::all_held(state).filter(|held| held.is_misplaced(state, &volumes)) {
+        found.get_or_insert_with(BTreeMap::new).insert(&held.task.id, held.task);
     }
     let stopped = found?.into_values().map(|task: &Task| {
         let mut task = Task { desired: TaskState::Shutdown, ..task.clone() };

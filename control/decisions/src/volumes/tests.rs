@@ -1,5 +1,6 @@
 mod binds;
 mod courses;
+mod deleted;
 mod restored;
 
 use super::*;

@@ -32,6 +32,7 @@ fn task(id: &str, spec_version: u64, image: &str) -> Task {
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
         host_addresses: None,
+        empty_volumes: Vec::new(),
         lacks_addresses: false,
         made_by: Default::default(),
         restarts: 0,

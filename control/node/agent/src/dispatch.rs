@@ -163,6 +163,7 @@ pub(crate) mod tests {
             assigned_generic_resources: vec![],
             host_ports: vec![],
             host_addresses: None,
+            empty_volumes: Vec::new(),
             lacks_addresses: false,
         };
         AssignedTask {

@@ -52,8 +52,11 @@ pub(crate) fn describe_volumes(volumes: &Volumes, description: &mut NodeDescript
         }
         names.push(volume.name);
     }
+    let mut lost = volumes.lost_with_prefix("anonymous.");
+    lost.truncate(MAX_REPORTED_VOLUMES);
     replace(&mut description.volumes, names)
         | replace(&mut description.disposable_volumes, disposable)
+        | replace(&mut description.lost_anonymous_volumes, lost)
         | replace(&mut description.volume_marks, Some(marks))
         | replace(&mut description.has_standby_duties, volumes.standby_directory().exists())
 }

@@ -14,6 +14,7 @@ mod anonymous;
 mod ending;
 mod handover;
 mod host_paths;
+mod lost_volumes;
 mod project_files;
 mod resolvers;
 mod serving;
@@ -169,6 +170,7 @@ impl RunnerContext {
         let Order::Assigned(mut assigned) = orders.borrow().clone() else { return Ok(()) };
         let before = self.reports.get(task).map_or(assigned.task.status.state, |s| s.state);
         tracing::debug!(task, service = assigned.service_name, state = ?before, "received a task");
+        self.note_earlier_data(&assigned.task, container.as_deref()).await;
         if before.is_terminal() {
             // The manager may have been restored from a backup of a time at which the task ran.
             self.reports.resume(task, &assigned.task.status);
@@ -221,7 +223,10 @@ impl RunnerContext {
                 self.report(task, TaskState::Ready, "prepared", None, None);
                 self.wait_for_start(orders).await?;
                 self.join_network(&assigned, &id, orders).await?;
+                let named = self.volumes_of(&id)?;
+                self.wait_for_data(task, &named, orders).await?;
                 self.wait_for_volumes(orders).await?;
+                self.note_data(&assigned.task, named).await?;
                 self.seed_volumes(&assigned, orders).await?;
                 self.record(task, Some(Start::ThisBoot)).await?;
                 // Clients look into a container that is not healthy yet.
@@ -376,6 +381,8 @@ impl RunnerContext {
         spec.image = image;
         project_files::mount_by_id(&mut spec);
         self.keep_anonymous_volumes(assigned, &mut spec).await.map_err(Stop::Rejected)?;
+        let named = lost_volumes::named_volumes(&spec.mounts);
+        self.wait_for_data(&task.id, &named, orders).await?;
         self.runtime.create(spec).await.map_err(|e| rejected(e.to_string()))?;
         *container = Some(id.clone());
         tracing::debug!(

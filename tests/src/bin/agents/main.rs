@@ -198,6 +198,8 @@ fn description(index: usize) -> NodeDescription {
         knows_moves: true,
         knows_failover: true,
         has_standby_duties: false,
+        awaited_volumes: Default::default(),
+        lost_anonymous_volumes: Vec::new(),
         knows_binds: true,
         network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),

@@ -334,6 +334,7 @@ fn task(service: usize, slot: usize, service_id: &str, spec: &Arc<docker::TaskSp
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
         host_addresses: None,
+        empty_volumes: Vec::new(),
         lacks_addresses: false,
     }
 }

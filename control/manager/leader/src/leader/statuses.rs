@@ -129,6 +129,7 @@ mod tests {
             assigned_generic_resources: vec![],
             host_ports: vec![],
             host_addresses: None,
+            empty_volumes: Vec::new(),
             lacks_addresses: false,
         }
     }

@@ -34,6 +34,7 @@ fn stopping(container: serde_json::Value) -> Task {
         assigned_generic_resources: Vec::new(),
         host_ports: Vec::new(),
         host_addresses: None,
+        empty_volumes: Vec::new(),
         lacks_addresses: false,
     }
 }
