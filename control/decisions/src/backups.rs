@@ -21,7 +21,9 @@ pub use contents::{
 };
 pub use data::knows_sets;
 pub use findings::{findings, overview};
-pub use order::{future_warning, next_sequence, order_unnumbered};
+pub use order::{
+    future_warning, highest_sequence, known_sequence, next_sequence, order_unnumbered,
+};
 pub use plan::{Plan, Step, keep_anonymous_volumes, plan};
 pub use restores::{Target, choose_snapshot, target, trial_nodes};
 pub use retention::{Rule, expired};

@@ -8,7 +8,7 @@
 //! | `listing` | the list |
 //! | `kept` | the names of content that was set aside |
 //! | `ages` | measured times, and which old copies a prune has to leave |
-//! | `clocks` | times that a wrong clock has written |
+//! | `clocks` | the order by sequence numbers, and times that a wrong clock has written |
 //! | `recovery` | the copy and the steps for `volume recover` |
 //! | `findings`, `advice` | what the status says |
 mod advice;

@@ -13,6 +13,9 @@ pub const SETTINGS: RecordKind<Settings> = RecordKind::new("backup-settings");
 pub const HISTORIES: RecordKind<History> = RecordKind::new("backup-histories");
 /// One record with an empty key: the images that are saved with the state.
 pub const IMAGES: RecordKind<Images> = RecordKind::new("backup-images");
+/// One record with an empty key: the highest sequence number of a snapshot. These numbers order all
+/// copies of a volume: each sync and each backup gets a higher one than the copies before it.
+pub const SEQUENCE: RecordKind<i64> = RecordKind::new("backup-sequence");
 
 /// The names of images, by id.
 pub type Images = BTreeMap<String, BTreeSet<String>>;
@@ -98,6 +101,9 @@ pub struct Saved {
     pub gaps: Vec<Gap>,
     /// For the state: the services with backups that had 0 replicas.
     pub stopped: Vec<String>,
+    /// For a volume: as in its [`Snapshot`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<i64>,
 }
 
 /// Something that a backup lacks.

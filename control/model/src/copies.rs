@@ -59,10 +59,10 @@ pub struct ListedCopy {
     /// time of the newest file, if the node was asked.
     #[serde(rename = "TimeNano")]
     pub time: Option<Timestamp>,
-    /// For a snapshot, its [order](crate::backups::Snapshot::order).
-    #[serde(skip)]
+    /// Its [sequence number](crate::backups::SEQUENCE). A copy without one is compared by its time.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub sequence: Option<i64>,
-    /// A wrong clock has written its time, so it cannot be compared with other kinds of copies.
+    /// A wrong clock has written its time, so it cannot be compared with copies without a number.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub misdated: bool,
     /// Bytes, if known.

@@ -260,6 +260,9 @@ pub struct NodeDescription {
     /// The kept anonymous volumes that it has lost, in order. They still keep their tasks here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_anonymous_volumes: Vec<String>,
+    /// The [sequence numbers](crate::backups::SEQUENCE) of its old and kept copies, by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub copy_sequences: BTreeMap<String, i64>,
     /// Whether it mounts project files, and keeps tasks with their host paths.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_binds: bool,

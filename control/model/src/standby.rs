@@ -94,6 +94,9 @@ pub struct Duties {
     pub leased: BTreeSet<String>,
     /// The volumes with a standby or backups, which `volume prune` leaves.
     pub protected: BTreeSet<String>,
+    /// For a writer, the highest [sequence number](crate::backups::SEQUENCE) that the leader knows.
+    /// `None` from 0.5.0.
+    pub sequence: Option<i64>,
 }
 
 /// The leader's response to a node's last [`Report`], made after it has confirmed its quorum.
@@ -189,6 +192,9 @@ pub struct Round {
     pub contents: Vec<ContentId>,
     /// Disk space of each volume, bytes. Empty in the same case.
     pub sizes: Vec<u64>,
+    /// Its [sequence number](crate::backups::SEQUENCE). `None` if one of the two nodes or the leader
+    /// had 0.5.0.
+    pub sequence: Option<i64>,
 }
 
 /// A user's call. The response is the JSON of all [`StandbyStatus`].

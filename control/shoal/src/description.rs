@@ -100,6 +100,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         has_standby_duties: false,
         awaited_volumes: Default::default(),
         lost_anonymous_volumes: Vec::new(),
+        copy_sequences: Default::default(),
         knows_binds: true,
         network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),

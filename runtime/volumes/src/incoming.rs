@@ -14,6 +14,7 @@ use crate::error::{IoContext, VolumeError};
 use crate::marks::{Mark, Standing};
 use crate::name::{anonymous_name, check_name};
 use crate::record::{self, DATA, MAKING, REMOVING, Record};
+use crate::sequence::Sequence;
 use crate::volume::Volume;
 use crate::volumes::{LOCAL, Volumes};
 
@@ -202,8 +203,12 @@ impl Volumes {
     pub(crate) fn exchange(&self, name: &str, other: &Path) -> Result<(), VolumeError> {
         let own = self.directory(name);
         let content = own.join(DATA);
+        let leaving = Sequence::take(&own)?;
+        let arriving = Sequence::take(other)?;
         renameat_with(CWD, other.join(DATA), CWD, &content, RenameFlags::EXCHANGE)
             .at("replace", &content)?;
+        Sequence::put(leaving, other);
+        Sequence::put(arriving, &own);
         sync_directory(other).and_then(|()| sync_directory(&own))?;
         self.set_substituted(name, false)
     }
@@ -219,6 +224,8 @@ impl Volumes {
         record::repair(&own, &volume.record)?;
         self.forget_handover(&volume.name)?;
         self.replace_mark(&volume.name, Mark::read(directory))?;
+        Sequence::take(&own)?;
+        Sequence::put(Sequence::take(directory)?, &own);
         fs::rename(directory.join(DATA), own.join(DATA)).at("restore", &own)?;
         sync_directory(&own).and_then(|()| sync_directory(&self.shared.root))?;
         discard(directory);

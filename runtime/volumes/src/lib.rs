@@ -31,6 +31,7 @@ mod name;
 mod options;
 mod plugins;
 mod record;
+mod sequence;
 mod standby;
 mod subpath;
 pub mod testserver;

@@ -13,6 +13,7 @@ use shoal_common::{Durability, JsonFile, OnDamage, chain, replace_file};
 
 use crate::error::{IoContext, VolumeError};
 use crate::incoming::{refusal, sync_directory};
+use crate::sequence::Sequence;
 use crate::volumes::Volumes;
 
 const GENERATION: &str = "generation.json";
@@ -120,6 +121,9 @@ impl Volumes {
             if next.generation > mark.generation {
                 if standing == Standing::Current && next.copied.take().is_some() {
                     remove_note(directory)?;
+                }
+                if next.has_moved() {
+                    Sequence::outdate(directory)?;
                 }
                 next.write(directory)?;
             }

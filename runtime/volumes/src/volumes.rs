@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     plugins: Plugins,
     pub(crate) table: Mutex<BTreeMap<String, Arc<Volume>>>,
     pruning: Mutex<()>,
+    /// Held while a copy gets its sequence number.
+    pub(crate) numbering: Mutex<()>,
     /// The volumes with a standby or backups.
     pub(crate) protected: Mutex<BTreeSet<String>>,
     /// Never held while the disk works.
@@ -77,6 +79,7 @@ impl Volumes {
             plugins: Plugins::new(config.plugins),
             table: Mutex::new(table.collect()),
             pruning: Mutex::default(),
+            numbering: Mutex::default(),
             host_paths: Mutex::new(crate::host_paths::load(&config.root)?),
             protected: Mutex::default(),
             saving_host_paths: Mutex::default(),

@@ -3,8 +3,23 @@ use super::history;
 use crate::protection::utc;
 use shoal_model::{
     State, Timestamp,
-    backups::{Snapshot, Stored},
+    backups::{SEQUENCE, Snapshot, Stored},
 };
+
+/// No report of a node raises the sequence further, so that there is always a next number.
+const MAX_REPORTED: i64 = i64::MAX - (1 << 48);
+
+/// The highest sequence number of all snapshots, and of the old and kept copies on the nodes.
+pub fn known_sequence(state: &State) -> i64 {
+    let descriptions = state.nodes.values().flat_map(|node| &node.description);
+    let reported = descriptions.flat_map(|said| said.copy_sequences.values().copied());
+    highest_sequence(SEQUENCE.values(state).into_iter().fold(0, i64::max), reported)
+}
+
+/// The highest of the leader's own number and the numbers that nodes have reported.
+pub fn highest_sequence(own: i64, reported: impl Iterator<Item = i64>) -> i64 {
+    reported.map(|number| number.min(MAX_REPORTED)).fold(own, i64::max)
+}
 
 /// The sequence number of the set that follows the one with the number `last`.
 pub fn next_sequence(last: i64, now: Timestamp) -> i64 {

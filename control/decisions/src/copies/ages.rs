@@ -96,7 +96,7 @@ pub fn add_snapshots(state: &State, list: &mut CopyList, snapshots: Option<&[Sna
         list.copies.push(ListedCopy {
             id: format!("{:.8}", snapshot.id),
             time: Some(snapshot.time),
-            sequence: Some(snapshot.order()),
+            sequence: snapshot.sequence,
             size: Some(snapshot.size),
             // A repository may be shared with a test cluster that has the same names.
             unavailable: (!has_own).then(|| {

@@ -115,7 +115,11 @@ fn unclaimed(state: &State, node: &Node, volume: &str, claimed: Option<u64>) -> 
     // Its host has joined again as a new node, or the state was restored from before a move.
     let was_used_last = !mark.superseded && Some(mark.generation) >= claimed;
     let generation = if was_used_last { mark.generation } else { 0 };
-    ListedCopy { generation, ..located(node, volume, CopyKind::Old) }
+    ListedCopy {
+        generation,
+        sequence: sequence_of(node, volume),
+        ..located(node, volume, CopyKind::Old)
+    }
 }
 
 pub(super) fn of_kept(node: &Node, kept: &Kept<'_>) -> ListedCopy {
@@ -124,8 +128,13 @@ pub(super) fn of_kept(node: &Node, kept: &Kept<'_>) -> ListedCopy {
         stored_as: kept.stored_as.to_owned(),
         // Replaced content may have been unused for long, so only its files tell its age.
         time: (kept.reason == Reason::Standby).then_some(kept.time),
+        sequence: sequence_of(node, kept.stored_as),
         ..located(node, kept.volume, CopyKind::Kept)
     }
+}
+
+fn sequence_of(node: &Node, stored_as: &str) -> Option<i64> {
+    node.description.as_ref()?.copy_sequences.get(stored_as).copied()
 }
 
 fn of_pair(state: &State, reports: &Reports, pair: &Pair) -> Vec<ListedCopy> {
@@ -138,6 +147,7 @@ fn of_pair(state: &State, reports: &Reports, pair: &Pair) -> Vec<ListedCopy> {
         copy.stored_as.clear();
         copy.services.push(pair.service.clone());
         copy.time = round.map(|round| round.time);
+        copy.sequence = round.and_then(|round| round.sequence);
         copy.size = round.and_then(|round| round.sizes.get(index).copied());
         copy.overwritable = [&pair.writer, &pair.standby].iter().any(is_earlier);
         if round.is_none() {
@@ -162,7 +172,12 @@ pub(super) fn of_series(series: &str) -> ListedCopy {
 fn last_backups(state: &State) -> impl Iterator<Item = ListedCopy> {
     HISTORIES.entries(state).into_iter().filter_map(|(series, history)| {
         let size = (history.saved.size > 0).then_some(history.saved.size);
-        Some(ListedCopy { time: Some(history.backup.succeeded?), size, ..of_series(series) })
+        Some(ListedCopy {
+            time: Some(history.backup.succeeded?),
+            size,
+            sequence: history.saved.sequence,
+            ..of_series(series)
+        })
     })
 }
 

@@ -125,7 +125,7 @@ fn rival(list: &CopyList) -> Option<&ListedCopy> {
 
 fn passed_over(source: &ListedCopy, other: &ListedCopy) -> Option<String> {
     let may_be_newer = other.generation > source.generation
-        || source.generation == 0 && other.time.is_none_or(|time| Some(time) > source.time);
+        || source.generation == 0 && (other.time.is_none() || clocks::is_later(other, source));
     match &other.unavailable {
         _ if !may_be_newer || other == source => None,
         Some(why) => Some(format!("{other} may be newer, but {why}")),

@@ -162,3 +162,58 @@ fn a_prune_leaves_a_copy_that_was_passed_over_while_the_clock_was_ahead() {
     allow_for_wrong_clocks(&mut all, world.now);
     assert!(all.copies[1].newer);
 }
+
+/// The source of a recovery, if there is a snapshot with this number that is dated so far from now.
+fn source_beside(world: &World, reports: &Reports, number: i64, seconds: i64) -> CopyKind {
+    let snapshot = Snapshot {
+        series: "rows@db".to_owned(),
+        cluster: "cluster".to_owned(),
+        time: Timestamp(world.now.0 + seconds * SECOND),
+        sequence: Some(number),
+        ..Snapshot::default()
+    };
+    // The leader sends the list to the manager that was asked.
+    let sent = serde_json::to_string(&list(&world.state, reports, Some("rows"))).unwrap();
+    let mut all: CopyList = serde_json::from_str(&sent).unwrap();
+    add_snapshots(&world.state, &mut all, Some(&[snapshot]));
+    allow_for_wrong_clocks(&mut all, world.now);
+    let planned = plan(&world.state, &all, None).unwrap().unwrap();
+    assert!(!planned.warnings.concat().contains("is newer"), "{planned:?}");
+    planned.source.kind
+}
+
+#[test]
+fn a_standby_and_a_snapshot_are_ordered_by_their_numbers_whatever_their_dates() {
+    let (mut world, _, mut reports) = paired("shoal.standby=1m");
+    world.lose("n1");
+    for copy in reports.values_mut().flatten().flat_map(|report| report.copies.values_mut()) {
+        copy.round.as_mut().unwrap().sequence = Some(10);
+    }
+    for seconds in [-864_000, -5, 5, 864_000] {
+        assert_eq!(source_beside(&world, &reports, 8, seconds), CopyKind::Standby);
+        assert_eq!(source_beside(&world, &reports, 12, seconds), CopyKind::Snapshot);
+    }
+}
+
+#[test]
+fn a_kept_copy_has_its_number_and_later_copies_continue_from_it() {
+    let mut world = World::with_database("");
+    let kept = "rows.standby-21000101-030000.000";
+    world.set_volumes("n2", &[kept]);
+    world.set_node("n2", |node| {
+        node.description.as_mut().unwrap().copy_sequences.insert(kept.to_owned(), 10);
+    });
+    world.lose("n1");
+    assert_eq!(backups::known_sequence(&world.state), 10);
+    assert_eq!(source_beside(&world, &Reports::new(), 8, 0), CopyKind::Kept);
+    assert_eq!(source_beside(&world, &Reports::new(), 12, 0), CopyKind::Snapshot);
+}
+
+#[test]
+fn a_writer_is_told_the_number_of_the_last_snapshot() {
+    let (mut world, pair, mut reports) = paired("shoal.standby=1m");
+    reports.insert(pair.writer.clone(), Ok(Default::default()));
+    world.apply(shoal_model::backups::SEQUENCE.put(&world.state, "", &7).unwrap());
+    let directions = crate::standby::directions(&world.state, &reports, &pair.writer);
+    assert_eq!(directions.duties.sequence, Some(7));
+}

@@ -85,6 +85,9 @@ pub fn directions(state: &State, reports: &Reports, id: &str) -> Directions {
             }
         }
     }
+    if !out.duties.writes.is_empty() {
+        out.duties.sequence = Some(crate::backups::known_sequence(state));
+    }
     for name in &report.leased - &out.duties.leased {
         match may_write_freely(state, node, &name) {
             // The grant is for a node whose disk is too full to forget the lease.

@@ -82,14 +82,17 @@ async fn places(body: Body) -> Result<Vec<Place>, ApiError> {
 pub(crate) async fn open(
     State(ctx): State<ApiContext>,
     Path(name): Path<String>,
+    params: Params,
     body: Body,
 ) -> Answer {
+    let known = params.number("sequence")?;
     let places = places(body).await?;
     let set = OpenSet::new(name.clone())?;
     let first = in_own_thread(move || {
         let _span = tracing::debug_span!("backup_capture", set = %name).entered();
         tracing::debug!(?places, "copying the data of a task");
-        let captures = shoal_volume_copies::capture(&ctx.runtime, &places).map_err(failed)?;
+        let captures =
+            shoal_volume_copies::capture(&ctx.runtime, &places, known).map_err(failed)?;
         let mut reports = Vec::new();
         for (index, capture) in captures.into_iter().enumerate() {
             tracing::debug!(part = index, error = ?capture.report.error, "finished a part");

@@ -88,6 +88,8 @@ pub struct Captured {
     pub is_empty: bool,
     /// Bind mounts below the part that symbolic links lead out of it.
     pub outside: Vec<String>,
+    /// The set's [sequence number](super::SEQUENCE). `None` from 0.5.0.
+    pub sequence: Option<i64>,
 }
 
 /// A node's result for one part that it has restored.

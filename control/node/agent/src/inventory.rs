@@ -32,6 +32,9 @@ const ROUTES_PAUSE_FACTOR: u32 = 50;
 /// Maximum length of the names of disposable volumes together, so that the managers accept the
 /// description. Further ones count as worth keeping.
 const MAX_DISPOSABLE_BYTES: usize = 64 << 10;
+/// Maximum number of copies whose sequence numbers are reported. Others are compared by their times.
+const MAX_NUMBERED_COPIES: usize = 1_024;
+
 /// Puts the node's volumes into its description. Returns whether that has changed.
 pub(crate) fn describe_volumes(volumes: &Volumes, description: &mut NodeDescription) -> bool {
     let mut held = volumes.held();
@@ -54,9 +57,11 @@ pub(crate) fn describe_volumes(volumes: &Volumes, description: &mut NodeDescript
     }
     let mut lost = volumes.lost_with_prefix("anonymous.");
     lost.truncate(MAX_REPORTED_VOLUMES);
+    let sequences = volumes.copy_sequences().into_iter().take(MAX_NUMBERED_COPIES).collect();
     replace(&mut description.volumes, names)
         | replace(&mut description.disposable_volumes, disposable)
         | replace(&mut description.lost_anonymous_volumes, lost)
+        | replace(&mut description.copy_sequences, sequences)
         | replace(&mut description.volume_marks, Some(marks))
         | replace(&mut description.has_standby_duties, volumes.standby_directory().exists())
 }

@@ -200,6 +200,7 @@ fn description(index: usize) -> NodeDescription {
         has_standby_duties: false,
         awaited_volumes: Default::default(),
         lost_anonymous_volumes: Vec::new(),
+        copy_sequences: Default::default(),
         knows_binds: true,
         network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),

@@ -30,9 +30,14 @@ impl<'a> NodeSet<'a> {
         NodeSet { runner, node, path, requests: Vec::new() }
     }
 
-    /// Begins the set with copies of these places, as of one moment.
-    pub(super) async fn open(&mut self, places: &[Place]) -> Result<Vec<Captured>, Failure> {
-        self.post("", places).await
+    /// Begins the set with copies of these places, as of one moment. The node numbers them above
+    /// `sequence`.
+    pub(super) async fn open(
+        &mut self,
+        places: &[Place],
+        sequence: i64,
+    ) -> Result<Vec<Captured>, Failure> {
+        self.post(&format!("?sequence={sequence}"), places).await
     }
 
     /// Moves the uploaded parts to these places.

@@ -24,6 +24,9 @@ impl Runner {
         let store = self.manager.store();
         self.restic.reach(false).await?;
         let all = self.restorable(self.restic.snapshots_to_restore().await?);
+        // A restored state may not know the last snapshots, which the next syncs have to outrank.
+        let own = all.iter().filter(|snapshot| snapshot.cluster == self.cluster());
+        self.raise_sequence(own.map(Snapshot::order).fold(0, i64::max)).await?;
         let id = request.snapshot.as_deref();
         let chosen = choose_snapshot(all.clone(), &request.name, id, self.cluster())?;
         let misdated = backups::future_warning(&all, &chosen, clock::now());
@@ -65,7 +68,7 @@ impl Runner {
         there: &RestoreRequest,
     ) -> Result<Vec<String>, Failure> {
         let mut copies = NodeSet::new(self, &plan.node);
-        copies.open(&[]).await?;
+        copies.open(&[], 0).await?;
         for (index, step) in plan.steps.iter().enumerate() {
             self.feed(&step.snapshot, &copies.archive("put", index)?).await?;
         }

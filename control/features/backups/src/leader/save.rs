@@ -87,11 +87,15 @@ impl Runner {
         let mut new = self.new_snapshot(&asked.name).await?;
         let places = Vec::from_iter(set.iter().filter_map(|series| series.place.clone()));
         let mut copies = NodeSet::new(self, &node.id);
-        let reports = copies.open(&places).await;
+        let reports = copies.open(&places, new.snapshot.order()).await;
         let reports = reports.map_err(|why| format!("cannot back up volume {names}: {why}"))?;
+        let reported = reports.iter().filter_map(|report| report.sequence);
+        let sequence = backups::highest_sequence(new.snapshot.order(), reported);
+        self.raise_sequence(sequence).await?;
+        new.snapshot.sequence = Some(sequence);
         new.set_size = reports.iter().filter(|report| report.error.is_none()).count();
         for (index, (series, report)) in set.iter().zip(reports).enumerate() {
-            let Captured { error, is_empty, outside } = report;
+            let Captured { error, is_empty, outside, .. } = report;
             if let Some(why) = error {
                 outcomes.push(Err(Failure {
                     cause: format!(
@@ -133,7 +137,14 @@ impl Runner {
 impl Written {
     fn new(snapshot: Snapshot, node: &Node, is_empty: bool, gaps: Vec<Gap>) -> Written {
         let node = node.id.clone();
-        let saved = Saved { size: snapshot.size, is_empty, node, gaps, stopped: Vec::new() };
+        let saved = Saved {
+            size: snapshot.size,
+            is_empty,
+            node,
+            gaps,
+            stopped: Vec::new(),
+            sequence: snapshot.sequence,
+        };
         Written { snapshot, saved }
     }
 }

@@ -7,7 +7,7 @@ use shoal_decisions::backups::{self, Series, Work, choose_snapshot};
 use shoal_manager::{Manager, clock, edit};
 use shoal_model::{
     ControlError, Timestamp,
-    backups::{JobStatus, Part, Repository, STATE, Settings, Snapshot, Stored},
+    backups::{JobStatus, Part, Repository, SEQUENCE, STATE, Settings, Snapshot, Stored},
 };
 use shoal_restic::{Access, Restic, ResticError};
 use std::{ffi::OsString, fmt, fs, io, process::Stdio, sync::Arc};
@@ -136,11 +136,23 @@ impl Runner {
             }
         };
         let time = clock::now();
-        let sequence = Some(backups::next_sequence(last, time));
+        let last = last.max(self.manager.store().read(backups::known_sequence));
+        let next = backups::next_sequence(last, time);
+        self.raise_sequence(next).await?;
+        let sequence = Some(next);
         *term.sequence.lock() = sequence;
         let snapshot =
             Snapshot { series: series.to_owned(), cluster, time, sequence, ..Snapshot::default() };
         Ok(Stored { snapshot, set_size: 1, images: Vec::new() })
+    }
+
+    /// Has to precede the snapshot, so that every later sync gets a higher number.
+    pub(super) async fn raise_sequence(&self, number: i64) -> Result<(), ControlError> {
+        edit::records(self.manager.store(), |state| {
+            let stored = SEQUENCE.get(state, "")?;
+            SEQUENCE.put(state, "", &stored.map_or(number, |stored| stored.max(number)))
+        })
+        .await
     }
 
     /// Stores the output of a command.

@@ -251,7 +251,12 @@ impl Work {
     /// The volumes of the last complete round, once that is applied.
     fn settled(&self) -> Result<Vec<String>, Status> {
         let Some(round) = last_round(&self.runtime, self.id) else { return Ok(Vec::new()) };
-        self.replica(round.volumes.len()).settle().map(|()| round.volumes).map_err(unwritable)
+        self.replica(round.volumes.len()).settle().map_err(unwritable)?;
+        let copies = (0..round.volumes.len()).map(|index| self.copy(index));
+        for copy in copies.filter(|copy| copy.exists()) {
+            Volumes::number_standby(&copy, round.sequence);
+        }
+        Ok(round.volumes)
     }
 
     fn install(&self, generations: &BTreeMap<String, u64>) -> Result<(), Status> {

@@ -202,7 +202,10 @@ impl Rounds<'_> {
             }
         }
         let lease = pair.lease.filter(|_| ids.iter().all(|id| runtime.obeys_leases(id)));
-        Ok(Some((Round { time, lease, pause, ..Round::default() }, rests)))
+        let known = self.own.node.lock().duties().sequence;
+        let sequence = known.map(|known| runtime.volumes().next_sequence(&pair.volumes, known));
+        let sequence = sequence.transpose().map_err(refused)?;
+        Ok(Some((Round { time, lease, pause, sequence, ..Round::default() }, rests)))
     }
 }
 

@@ -97,13 +97,20 @@ impl Draft {
         frozen.iter().try_for_each(Frozen::check)
     }
 
-    fn into_capture(self, runtime: &Runtime) -> Result<Capture, BackupError> {
+    fn into_capture(
+        self,
+        runtime: &Runtime,
+        sequence: Option<i64>,
+    ) -> Result<Capture, BackupError> {
         let outside = match &self.original {
             Original::Volume(_) => Vec::new(),
             Original::HostPath(path) => path.outside(runtime),
         };
         let is_empty = disk_usage(&self.copy.data())? == 0;
-        Ok(Capture { report: Captured { error: None, is_empty, outside }, copy: Some(self.copy) })
+        Ok(Capture {
+            report: Captured { error: None, is_empty, outside, sequence },
+            copy: Some(self.copy),
+        })
     }
 }
 
@@ -131,11 +138,16 @@ fn fails_alone(place: &Place, error: &BackupError) -> bool {
         || matches!(error, BackupError::Volume(VolumeError::Invalid { .. }))
 }
 
-/// Copies the parts to the volumes' disk, in their order. Blocks.
+/// Copies the parts to the volumes' disk, in their order. The set gets a sequence number above
+/// `known`, unless the leader has 0.5.0 and gives none. Blocks.
 ///
 /// # Errors
 /// If a volume cannot be copied, or the copies are not of one moment.
-pub fn capture(runtime: &Runtime, places: &[Place]) -> Result<Vec<Capture>, BackupError> {
+pub fn capture(
+    runtime: &Runtime,
+    places: &[Place],
+    known: Option<i64>,
+) -> Result<Vec<Capture>, BackupError> {
     let mut drafts = Vec::new();
     for place in places {
         match Draft::begin(runtime, place) {
@@ -144,8 +156,13 @@ pub fn capture(runtime: &Runtime, places: &[Place]) -> Result<Vec<Capture>, Back
         }
     }
     Draft::finish(runtime, &mut Vec::from_iter(drafts.iter_mut().flatten()))?;
+    let names = Vec::from_iter(drafts.iter().flatten().filter_map(|draft| match &draft.original {
+        Original::Volume(name) => Some(name.clone()),
+        Original::HostPath(_) => None,
+    }));
+    let sequence = known.map(|known| runtime.volumes().next_sequence(&names, known)).transpose()?;
     let captures = drafts.into_iter().map(|draft| match draft {
-        Ok(draft) => draft.into_capture(runtime),
+        Ok(draft) => draft.into_capture(runtime, sequence),
         Err(error) => {
             tracing::debug!(%error, "leaving a part out of a backup");
             let report = Captured { error: Some(error.to_string()), ..Captured::default() };
