@@ -3,12 +3,15 @@
 //! libcontainer keeps a target within the root, but lets it cover `/`, `/dev` or parts of `/proc`,
 //! which it then trusts while it still has the host's privileges. A link may be in the image or in
 //! an earlier mount, so the mounts are traced in their order.
+//!
+//! A running container that shares a volume can add a link to it after this check. So libcontainer
+//! gets only resolved targets, and none that is inside a volume or bind mount. Those become a [`Nest`].
 
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{PROC_SUPER_MAGIC, statfs};
 use rustix::io::Errno;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::error::{IoContext, RuntimeError};
@@ -16,13 +19,26 @@ use crate::late_binds::LateBind;
 use crate::mount::{is_inside_proc, on_host};
 use crate::network_files::{MAX_LINKS, link_at};
 
+/// Directory of the bundle in which the shim assembles the nests.
+pub(crate) const NESTS: &str = "nests";
+
 /// An entry of `mounts` in the OCI configuration.
-#[derive(Deserialize)]
-struct OciMount {
-    destination: PathBuf,
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OciMount {
+    pub(crate) destination: PathBuf,
     #[serde(rename = "type")]
     file_system: String,
     source: PathBuf,
+    options: Option<Vec<String>>,
+}
+
+/// A volume or bind mount with further mounts inside it. Part of `shim.json`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Nest {
+    /// Its destination is relative to [`NESTS`].
+    pub(crate) outer: OciMount,
+    /// Their destinations have the outer mount as their root.
+    pub(crate) inner: Vec<OciMount>,
 }
 
 /// The container's files after some of its mounts.
@@ -32,20 +48,67 @@ struct Tree<'a> {
     mounted: Vec<OciMount>,
 }
 
-/// Checks the mounts of an OCI configuration, and those that the shim adds.
-pub(crate) fn check(rootfs: &Path, config: &Value, late: &[LateBind]) -> Result<(), RuntimeError> {
-    let mounts = Vec::<OciMount>::deserialize(&config["mounts"])
-        .map_err(|error| RuntimeError::Invalid { field: "mount", reason: error.to_string() })?;
-    let late = late.iter().map(|bind| OciMount {
-        destination: bind.target.clone(),
-        file_system: "bind".to_owned(),
-        source: bind.source.clone(),
-    });
+/// Checks the mounts of an OCI configuration, and those that the shim adds. Rewrites the
+/// configuration so that no later link can redirect a mount, and returns the nests that it needs.
+pub(crate) fn secure(
+    rootfs: &Path,
+    bundle: &Path,
+    config: &mut Value,
+    late: &[LateBind],
+) -> Result<Vec<Nest>, RuntimeError> {
+    let invalid = |error: serde_json::Error| RuntimeError::Invalid {
+        field: "mount",
+        reason: error.to_string(),
+    };
     let mut tree = Tree { rootfs, mounted: Vec::new() };
-    mounts.into_iter().chain(late).try_for_each(|mount| tree.add(mount))
+    for mount in Vec::<OciMount>::deserialize(&config["mounts"]).map_err(invalid)? {
+        tree.add(mount)?;
+    }
+    let mut mounts = Vec::new();
+    let mut nests = Vec::new();
+    for mut nest in group(&tree.mounted) {
+        if nest.inner.is_empty() {
+            mounts.push(nest.outer);
+            continue;
+        }
+        let name = PathBuf::from(nests.len().to_string());
+        let source = bundle.join(NESTS).join(&name);
+        mounts.push(OciMount::bind(source, std::mem::replace(&mut nest.outer.destination, name)));
+        nests.push(nest);
+    }
+    for bind in late {
+        tree.add(OciMount::bind(bind.source.clone(), bind.target.clone()))?;
+    }
+    config["mounts"] = serde_json::to_value(mounts).map_err(invalid)?;
+    Ok(nests)
+}
+
+/// Puts each mount into the outermost volume or bind mount that contains its resolved target.
+fn group(mounts: &[OciMount]) -> Vec<Nest> {
+    let mut nests: Vec<Nest> = Vec::new();
+    for mount in mounts {
+        let target = &mount.destination;
+        match nests.iter_mut().rfind(|nest| target.starts_with(&nest.outer.destination)) {
+            Some(Nest { outer, inner })
+                if outer.file_system == "bind" && outer.destination != *target =>
+            {
+                let mut destination = PathBuf::from("/");
+                destination.extend(target.iter().skip(outer.destination.iter().count()));
+                inner.push(OciMount { destination, ..mount.clone() });
+            }
+            _ => nests.push(Nest { outer: mount.clone(), inner: Vec::new() }),
+        }
+    }
+    nests
 }
 
 impl OciMount {
+    /// A recursive bind mount that keeps the flags of its source's mounts.
+    fn bind(source: PathBuf, destination: PathBuf) -> OciMount {
+        let options = Some(vec!["rbind".to_owned()]);
+        OciMount { destination, file_system: "bind".to_owned(), source, options }
+    }
+
     fn is_procfs(&self) -> Result<bool, RuntimeError> {
         if self.file_system != "bind" {
             return Ok(self.file_system == "proc");
@@ -142,7 +205,8 @@ mod tests {
         symlink(link, files.path().join("link")).unwrap();
         let bind =
             |target| json!({ "destination": target, "type": "bind", "source": files.path() });
-        check(files.path(), &json!({ "mounts": Vec::from_iter(targets.iter().map(bind)) }), &[])
+        let mut config = json!({ "mounts": Vec::from_iter(targets.iter().map(bind)) });
+        secure(files.path(), Path::new("/bundle"), &mut config, &[]).map(drop)
     }
 
     #[test]

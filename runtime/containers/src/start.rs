@@ -315,9 +315,9 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
             .map_err(|reason| RuntimeError::Invalid { field: "seccomp profile", reason })?;
         write_atomic(&file, &program)?;
     }
-    let config = edits.added_to(oci::config(&parts));
+    let mut config = edits.added_to(oci::config(&parts));
     let late_binds = late_binds(spec, joined);
-    mount_targets::check(&rootfs, &config, &late_binds)?;
+    let nests = mount_targets::secure(&rootfs, &dirs.bundle, &mut config, &late_binds)?;
     write_json(&dirs.bundle.join("config.json"), &config)?;
     let text = |words: &[std::ffi::OsString]| {
         words.iter().map(|w| w.to_string_lossy().into_owned()).collect::<Vec<_>>()
@@ -341,6 +341,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
         open_files: shared.config.open_files,
         propagation_changes: propagation_changes(&spec.mounts)?,
         late_binds,
+        nests,
         device_filter: unified.then(|| device_filter(&devices.rules)),
         limits,
         shares_pids: spec.pid != Namespace::Own,

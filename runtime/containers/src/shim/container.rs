@@ -21,6 +21,7 @@ use serde_json::Value;
 use super::ShimConfig;
 use super::executor::{ContainerExecutor, failure, failure_with_cause};
 use super::late_binds::LateBinds;
+use super::nests::with_nests;
 use super::notes::note;
 use super::privileges::FinalPrivileges;
 use super::propagation::MountCopies;
@@ -104,9 +105,11 @@ pub(super) fn start(config: &ShimConfig, cgroups: &Hierarchies) -> Result<Runnin
     let late_binds = LateBinds::open(&config.late_binds)
         .map_err(|e| Failure::of_setup(format!("cannot open the source of a mount: {e}")))?;
     let (executed, executing) = pipe_with(PipeFlags::CLOEXEC).map_err(|e| failure_of(&e))?;
-    let built = builder.as_init(&bundle).with_systemd(false).with_detach(true).build();
+    let built = with_nests(&bundle, &config.nests, || {
+        Ok(builder.as_init(&bundle).with_systemd(false).with_detach(true).build()?)
+    });
     drop((cgroup_guard, executing));
-    let mut container = built.map_err(|e| failure_with_cause(&e))?;
+    let mut container = built.map_err(|e| failure_with_cause(&*e))?;
     let pid = container.pid().map(|p| p.as_raw());
     let pid = pid.ok_or_else(|| Failure::of_setup("libcontainer gave no process id"))?;
     if config.isolated {

@@ -28,6 +28,7 @@ mod load_filter;
 pub(crate) mod log;
 mod long_lines;
 mod loopback;
+mod nests;
 mod nodes;
 mod notes;
 mod output;
@@ -51,6 +52,7 @@ use shoal_options::LogConfig;
 
 use crate::late_binds::LateBind;
 use crate::limits::Limit;
+use crate::mount_targets::Nest;
 use crate::propagation::PropagationChange;
 
 pub use journald::has_journal;
@@ -94,6 +96,9 @@ pub(crate) struct ShimConfig {
     /// Binds that libcontainer cannot make.
     #[serde(default)]
     pub(crate) late_binds: Vec<LateBind>,
+    /// Mounts that must be assembled before libcontainer runs.
+    #[serde(default)]
+    pub(crate) nests: Vec<Nest>,
     /// The program of the device control; empty if all devices are allowed. `None` with cgroup
     /// version 1, and from earlier versions, which had none with version 2.
     #[serde(default)]

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::common::{Home, run_to_end, script};
 use serde_json::{Value, json};
-use shoal_containers::ContainerSpec;
+use shoal_containers::{ContainerSpec, Mount};
 use shoal_images::testimage::{busybox_layer, docker_archive, link_layer};
 
 /// Loads busybox with one more link, and returns the image's name.
@@ -77,4 +77,47 @@ async fn an_image_cannot_place_a_mount_in_proc_or_over_the_root() {
         assert!(error.contains("cannot be mounted because"), "{volume} {target}: {error}");
         runtime.remove(&id, true).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_that_appears_after_the_check_cannot_lead_a_mount_out_of_its_volume() {
+    let home = Home::new();
+    let shared = home.dir.path().join("shared");
+    for directory in ["cache", "proc/sys"] {
+        fs::create_dir_all(shared.join(directory)).unwrap();
+    }
+    // The shim starts after the check, so this wrapper stands for a container that wins the race.
+    let swap = r#"rmdir "$0/cache" && ln -s /proc/sys "$0/cache" && exec "$@""#;
+    let mut config = home.config();
+    let wrapper = ["/bin/sh", "-c", swap, shared.to_str().unwrap()];
+    config.shim_command.splice(..0, wrapper.map(Into::into));
+    let runtime = home.runtime_with(config).await;
+    let mounts = vec![Mount::bind(&shared, "/data", false), Mount::tmpfs("/data/cache")];
+    let list = "grep -o '^tmpfs [a-z/]*proc/sys ' /proc/mounts";
+    let output = run_to_end(&runtime, ContainerSpec { mounts, ..script("raced", list) }).await.1;
+    assert_eq!(output, "tmpfs /data/proc/sys \n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nested_mounts_keep_their_own_flags_and_follow_existing_links() {
+    let home = Home::new();
+    let runtime = home.runtime().await;
+    let outer = home.dir.path().join("outer");
+    let inner = home.dir.path().join("inner");
+    fs::create_dir_all(outer.join("inner")).unwrap();
+    fs::create_dir(&inner).unwrap();
+    std::os::unix::fs::symlink("/elsewhere", outer.join("link")).unwrap();
+    let mounts = vec![
+        Mount::bind(&outer, "/app", true),
+        Mount::bind(&inner, "/app/inner", false),
+        Mount::bind(&inner, "/app/link", true),
+        Mount::tmpfs("/app/inner/cache"),
+    ];
+    let checks = "touch /app/inner/new /app/inner/cache/new && test -e /elsewhere/new \
+        && ! touch /app/new && ! touch /elsewhere/other";
+    let spec = ContainerSpec { mounts, ..script("nested", checks) };
+    assert_eq!(run_to_end(&runtime, spec).await.0, 0);
+    assert!(!inner.join("cache/new").exists());
+    runtime.remove("nested", true).await.unwrap();
+    assert!(inner.join("new").exists());
 }
