@@ -14,7 +14,7 @@ pub enum AlertCommand {
     Ls(FormatFlag),
     /// Temporarily silence new alerts
     Mute {
-        /// The name of a node, service or volume, a fault such as disk-full, or all
+        /// The name of a node, service or volume, a finding code such as disk-full, or all
         what: String,
         /// How long to silence the alerts
         #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = seconds)]
