@@ -13,8 +13,8 @@ const NAME: &str = "ATTEMPTS";
 pub struct Attempts(TableMemory<AttemptEntry>);
 
 impl Attempts {
-    pub(crate) fn take(ebpf: &mut Ebpf) -> Result<Attempts, LbError> {
-        let Some(Map::Array(map)) = ebpf.take_map(NAME) else {
+    pub(crate) fn take(ebpf: &Ebpf) -> Result<Attempts, LbError> {
+        let Some(Map::Array(map)) = ebpf.map(NAME) else {
             return Err(LbError::Missing { kind: "map", name: NAME });
         };
         let entries = map.info().map_err(failed("look at", NAME))?.max_entries();

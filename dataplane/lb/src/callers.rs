@@ -24,10 +24,10 @@ pub(crate) struct Callers {
 }
 
 impl Callers {
-    /// Takes both maps out of the loaded object. An earlier daemon may have died between the
+    /// Opens both maps in the loaded object. An earlier daemon may have died between the
     /// changes of the two, so the cache is emptied and filled again.
-    pub(crate) fn take(ebpf: &mut Ebpf) -> Result<Callers, LbError> {
-        let Some(Map::Array(map)) = ebpf.take_map(CACHE) else {
+    pub(crate) fn take(ebpf: &Ebpf) -> Result<Callers, LbError> {
+        let Some(Map::Array(map)) = ebpf.map(CACHE) else {
             return Err(LbError::Missing { kind: "map", name: CACHE });
         };
         let cache = TableMemory::new(map.fd().as_fd(), MAX_CACHED_CALLERS as usize);

@@ -67,8 +67,8 @@ impl CallCounter {
                 .map_err(|error| LbError::Program { program: name, source: Box::new(error) })?;
         }
         Ok(CallCounter {
-            budgets: take(&mut ebpf, BUDGETS)?,
-            calls: take(&mut ebpf, CALLS)?,
+            budgets: take(&ebpf, BUDGETS)?,
+            calls: take(&ebpf, CALLS)?,
             _programs: ebpf,
             progress: BTreeMap::new(),
         })

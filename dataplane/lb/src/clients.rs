@@ -55,7 +55,7 @@ pub(crate) struct ClientMaps {
 }
 
 impl ClientMaps {
-    pub(crate) fn take(ebpf: &mut Ebpf) -> Result<ClientMaps, LbError> {
+    pub(crate) fn take(ebpf: &Ebpf) -> Result<ClientMaps, LbError> {
         let (lists, bans, rules) = (take(ebpf, LISTS)?, take(ebpf, BANS)?, take(ebpf, RULES)?);
         Ok(ClientMaps { lists, bans, rules, written: None })
     }

@@ -83,11 +83,11 @@ pub struct DestinationMaps {
 }
 
 impl DestinationMaps {
-    /// Takes them out of the loaded object.
+    /// Opens them in the loaded object.
     ///
     /// # Errors
     /// When one is missing or of another kind.
-    pub fn take(ebpf: &mut Ebpf) -> Result<DestinationMaps, LbError> {
+    pub fn take(ebpf: &Ebpf) -> Result<DestinationMaps, LbError> {
         Ok(DestinationMaps {
             policies: take(ebpf, POLICIES)?,
             prefixes: take(ebpf, PREFIXES)?,

@@ -66,7 +66,7 @@ impl std::fmt::Debug for Events {
 }
 
 impl Events {
-    pub(crate) fn take(ebpf: &mut Ebpf) -> Result<Events, LbError> {
+    pub(crate) fn take(ebpf: &Ebpf) -> Result<Events, LbError> {
         let mut ring: RingBuf<MapData> = take(ebpf, "EVENTS")?;
         // Events that an earlier daemon did not read are out of date.
         while ring.next().is_some() {}

@@ -95,7 +95,7 @@ impl ProgramGroup {
     }
 }
 
-/// Loads the programs of these groups into the kernel. No map may have been taken from `ebpf`.
+/// Loads the programs of these groups into the kernel.
 pub(crate) fn load(ebpf: &mut Ebpf, groups: &Groups) -> Result<(), LbError> {
     let mut names = Vec::new();
     for group in groups {

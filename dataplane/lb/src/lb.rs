@@ -174,9 +174,9 @@ impl Lb {
         programs::pin(&mut ebpf, &dir, stamp, &resize.groups)?;
         let mut programs = Programs::default();
         programs.adopt(&dir, stamp, &groups)?;
-        let maps = Maps::take(&mut ebpf)?;
-        let events = Some(Events::take(&mut ebpf)?);
-        let plain = PlainMaps::take(&mut ebpf)?;
+        let maps = Maps::take(&ebpf)?;
+        let events = Some(Events::take(&ebpf)?);
+        let plain = PlainMaps::take(&ebpf)?;
         catch_up(&replaced)?;
         if groups.contains(&ProgramGroup::Containers) {
             attach::at_cgroup(&mut programs, &dir, &config.cgroup, &cgroup)?;

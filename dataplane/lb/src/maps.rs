@@ -37,7 +37,7 @@ use shoal_maps::{
     SegmentSubnet, Station,
 };
 use shoal_maps::{HTTP_FILTER_WORDS, HttpPortKey, MAX_HTTP_PORTS, plain, waiting};
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, os::fd::AsFd as _, path::Path, sync::Arc};
 
 /// `BPF_NOEXIST`: an existing counter stays.
 pub(crate) const NO_EXIST: u64 = 1;
@@ -190,11 +190,11 @@ pub struct Maps {
 }
 
 impl Maps {
-    /// Takes all maps out of the loaded object.
+    /// Opens all maps in the loaded object.
     ///
     /// # Errors
     /// When one is missing or of another kind.
-    pub fn take(ebpf: &mut Ebpf) -> Result<Maps, LbError> {
+    pub fn take(ebpf: &Ebpf) -> Result<Maps, LbError> {
         Ok(Maps {
             config: take(ebpf, "CONFIG")?,
             endpoints: take(ebpf, "ENDPOINTS")?,
@@ -445,12 +445,33 @@ pub(crate) fn entries<K: aya::Pod + Default + Ord, V: aya::Pod + Default>(
     Ok(all)
 }
 
+/// Returns another handle of a map. The object keeps its own, because programs that are not loaded
+/// yet refer to that descriptor.
 pub(crate) fn take<T: TryFrom<Map, Error = MapError>>(
-    ebpf: &mut Ebpf,
+    ebpf: &Ebpf,
     name: &'static str,
 ) -> Result<T, LbError> {
-    let map = ebpf.take_map(name).ok_or(LbError::Missing { kind: "map", name })?;
-    T::try_from(map).map_err(failed("use", name))
+    let Some(
+        Map::Array(map)
+        | Map::HashMap(map)
+        | Map::LpmTrie(map)
+        | Map::LruHashMap(map)
+        | Map::PerCpuArray(map)
+        | Map::PerCpuHashMap(map)
+        | Map::PerCpuLruHashMap(map)
+        | Map::RingBuf(map)
+        | Map::SkStorage(map)
+        | Map::SockHash(map),
+    ) = ebpf.map(name)
+    else {
+        return Err(LbError::Missing { kind: "map", name });
+    };
+    let descriptor = map.fd().as_fd().try_clone_to_owned().map_err(MapError::IoError);
+    descriptor
+        .and_then(MapData::from_fd)
+        .and_then(Map::from_map_data)
+        .and_then(T::try_from)
+        .map_err(failed("use", name))
 }
 
 /// Adds action and map to an error.

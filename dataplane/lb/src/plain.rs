@@ -77,12 +77,12 @@ macro_rules! field {
 }
 
 impl PlainMaps {
-    /// Takes the maps out of the loaded object, with what an earlier daemon has written.
+    /// Opens the maps in the loaded object, with what an earlier daemon has written.
     ///
     /// # Errors
     /// Like all methods, when a map cannot be read or written.
-    pub fn take(ebpf: &mut Ebpf) -> Result<PlainMaps, LbError> {
-        let Some(Map::Array(peers)) = ebpf.take_map(PEERS) else {
+    pub fn take(ebpf: &Ebpf) -> Result<PlainMaps, LbError> {
+        let Some(Map::Array(peers)) = ebpf.map(PEERS) else {
             return Err(LbError::Missing { kind: "map", name: PEERS });
         };
         let peers = TableMemory::new(peers.fd().as_fd(), MAX_PEERS as usize * WORDS);

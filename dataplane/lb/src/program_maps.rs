@@ -45,8 +45,8 @@ pub struct ProgramMaps {
 }
 
 impl ProgramMaps {
-    /// Takes them out of the loaded object.
-    pub(crate) fn take(ebpf: &mut Ebpf) -> Result<ProgramMaps, LbError> {
+    /// Opens them in the loaded object.
+    pub(crate) fn take(ebpf: &Ebpf) -> Result<ProgramMaps, LbError> {
         Ok(ProgramMaps {
             flows: take(ebpf, "FLOWS")?,
             half_open: take(ebpf, "HALF_OPEN")?,

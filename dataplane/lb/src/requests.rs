@@ -36,7 +36,7 @@ pub struct RequestMaps {
 }
 
 impl RequestMaps {
-    pub(crate) fn take(ebpf: &mut Ebpf) -> Result<RequestMaps, LbError> {
+    pub(crate) fn take(ebpf: &Ebpf) -> Result<RequestMaps, LbError> {
         Ok(RequestMaps {
             filter: take(ebpf, FILTER)?,
             ports: take(ebpf, PORTS)?,

@@ -23,7 +23,7 @@ pub(crate) struct SegmentMaps {
 }
 
 impl SegmentMaps {
-    pub(crate) fn take(ebpf: &mut Ebpf) -> Result<SegmentMaps, LbError> {
+    pub(crate) fn take(ebpf: &Ebpf) -> Result<SegmentMaps, LbError> {
         Ok(SegmentMaps {
             receivers: take(ebpf, "SEGMENTS")?,
             members: take(ebpf, "MEMBERS")?,

@@ -27,8 +27,8 @@ const DECAY: u32 = 4;
 pub(crate) struct StatsMemory(TableMemory<AtomicU64>);
 
 impl StatsMemory {
-    pub(crate) fn take(ebpf: &mut Ebpf) -> Result<StatsMemory, LbError> {
-        let Some(Map::Array(map)) = ebpf.take_map(NAME) else {
+    pub(crate) fn take(ebpf: &Ebpf) -> Result<StatsMemory, LbError> {
+        let Some(Map::Array(map)) = ebpf.map(NAME) else {
             return Err(LbError::Missing { kind: "map", name: NAME });
         };
         let entries = map.info().map_err(failed("look at", NAME))?.max_entries();

@@ -30,10 +30,10 @@ pub(crate) struct Vips {
 }
 
 impl Vips {
-    /// Takes both maps out of the loaded object. An earlier daemon may have died between the
+    /// Opens both maps in the loaded object. An earlier daemon may have died between the
     /// changes of the two, so the filter is written again. Meanwhile the bits of all VIPs stay set.
-    pub(crate) fn take(ebpf: &mut Ebpf) -> Result<Vips, LbError> {
-        let Some(Map::Array(map)) = ebpf.take_map(FILTER) else {
+    pub(crate) fn take(ebpf: &Ebpf) -> Result<Vips, LbError> {
+        let Some(Map::Array(map)) = ebpf.map(FILTER) else {
             return Err(LbError::Missing { kind: "map", name: FILTER });
         };
         let bits = TableMemory::new(map.fd().as_fd(), VIP_FILTER_WORDS as usize);

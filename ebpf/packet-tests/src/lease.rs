@@ -129,8 +129,8 @@ impl Drop for Lease {
         // After a failed test the object's state is unknown.
         if let Some(mut object) =
             self.object.take().filter(|_| self.is_reusable && !thread::panicking())
-            && clear(&mut object)
         {
+            clear(&mut object);
             IDLE.lock().push(object);
         }
     }
@@ -151,15 +151,13 @@ fn data(map: &Map) -> Option<&MapData> {
     }
 }
 
-/// Empties all tables. Returns false when a test has taken some out.
-fn clear(object: &mut Ebpf) -> bool {
-    let Some(events) = object.map_mut("EVENTS") else { return false };
-    let mut events = RingBuf::try_from(events).expect("its type");
-    while events.next().is_some() {}
-    drop(events);
-    let mut tables = 0;
+/// Empties all tables.
+fn clear(object: &mut Ebpf) {
+    for name in ["EVENTS", "WAKES"] {
+        let mut ring = RingBuf::try_from(object.map_mut(name).expect("a map")).expect("its type");
+        while ring.next().is_some() {}
+    }
     for (_, map) in object.maps().filter(|(name, _)| !name.starts_with('.')) {
-        tables += 1;
         match map {
             Map::HashMap(map)
             | Map::LruHashMap(map)
@@ -171,7 +169,6 @@ fn clear(object: &mut Ebpf) -> bool {
             _ => {}
         }
     }
-    tables > 0 && object.map("ENDPOINTS").is_some()
 }
 
 fn zero(map: &MapData, cpus: usize) {

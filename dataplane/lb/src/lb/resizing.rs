@@ -41,10 +41,10 @@ impl Lb {
         let current = self.current.take();
         self.step = None;
         let replaced = plan.replace_pins(&ebpf)?;
-        *owners = take(&mut ebpf, plain::OWNERS)?;
+        *owners = take(&ebpf, plain::OWNERS)?;
         self.stamp = stamp(&self.dir, plan.step)?;
         // Closing the old maps takes time, so that waits until the programs are replaced.
-        let _old_maps = mem::replace(&mut self.maps, Maps::take(&mut ebpf)?);
+        let _old_maps = mem::replace(&mut self.maps, Maps::take(&ebpf)?);
         programs::begin_stamp(&ebpf, &self.dir, self.stamp)?;
         programs::pin(&mut ebpf, &self.dir, self.stamp, &self.groups)?;
         self.programs.adopt(&self.dir, self.stamp, &self.groups)?;

@@ -10,7 +10,7 @@ use shoal_maps::{
     plain::{ANSWER, Header, MESH, PROBE, PlainConfig, TASK, VERSION, overhead, token},
 };
 use shoal_packet_tests::{
-    ACK, Family, Frame, Kind, Node, Port, SYN, Tables, in_both_families, ip, load, local_mac,
+    ACK, Family, Frame, Kind, Node, Port, SYN, in_both_families, ip, local_mac,
 };
 
 const TOKEN: u64 = token(0x1122_3344_5566_7788);
@@ -25,7 +25,7 @@ struct Pair {
 
 impl Pair {
     fn new(f: Family) -> Pair {
-        let mut node = Node::over(Tables { object: load().into() });
+        let mut node = Node::new();
         node.plain_device(f);
         for inner in [Family::V4, Family::V6] {
             for (host, ifindex) in [(2, node.a), (7, 0), (8, 0)] {
@@ -37,7 +37,7 @@ impl Pair {
         node.tables.endpoint(Node::other_node(), 3, 0, 0);
         node.tables.ingress_task(2, None, f.ingress(2), 2);
         node.tables.port(8_080, 6, 80, 100, &[2]);
-        let maps = PlainMaps::take(&mut node.tables.object).expect("the maps work");
+        let maps = PlainMaps::take(&node.tables.object).expect("the maps work");
         let mut pair = Pair { node, maps, f };
         pair.configure(pair.node.uplink, 1_420, &[Family::app, Family::ingress]);
         pair.trust(TOKEN);

@@ -44,7 +44,7 @@ impl Kernel {
         let mut node = Node::new();
         node.route_outside();
         node.tables.program("from_host");
-        let mut maps = Maps::take(&mut node.tables.object).expect("all maps");
+        let mut maps = Maps::take(&node.tables.object).expect("all maps");
         for (state, _, seconds) in CONNECTION_STATES {
             let timeout = u64::from(seconds) * 1_000_000_000;
             maps.program_maps.timeouts.set(state as u32, timeout, 0).expect("written");

@@ -105,7 +105,7 @@ fn a_flood_makes_no_flows_and_wakes_its_service_once_in_each_interval() {
         let memory = kernel.memory();
         assert!(memory.half_open.is_empty() && memory.attempts.is_empty());
         let mut ring =
-            RingBuf::try_from(kernel.node.tables.object.take_map("WAKES").unwrap()).unwrap();
+            RingBuf::try_from(kernel.node.tables.object.map_mut("WAKES").unwrap()).unwrap();
         let mut wakes = 0;
         while let Some(entry) = ring.next() {
             assert_eq!(*entry, id("web").to_ne_bytes());
