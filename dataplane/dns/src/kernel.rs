@@ -7,7 +7,7 @@ mod entry;
 
 use crate::{answer::Found, query::Query};
 use aya::{
-    Ebpf, EbpfLoader,
+    Ebpf,
     maps::{Array, HashMap, Map, MapData, MapError, PerCpuArray, SkStorage},
     programs::{SchedClassifier, tc::SchedClassifierLink},
 };
@@ -61,7 +61,7 @@ pub struct ProgramLink {
 
 impl KernelAnswers {
     pub(crate) fn load() -> io::Result<KernelAnswers> {
-        let mut ebpf = EbpfLoader::new().load(shoal_objects::NAMES).map_err(io::Error::other)?;
+        let mut ebpf = shoal_objects::load(shoal_objects::NAMES).map_err(io::Error::other)?;
         program(&mut ebpf)?.load().map_err(io::Error::other)?;
         let maps = KernelMaps {
             servers: take(&mut ebpf, "NAME_SERVERS")?,

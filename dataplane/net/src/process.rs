@@ -254,7 +254,7 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
     };
     let listener = UnixListener::from_std(listener).map_err(at(&arguments.socket))?;
     let mut tools = process.serve_tools();
-    // Without Landlock, loading each eBPF object has parsed the kernel's BTF.
+    // Without Landlock, loading the eBPF objects has parsed the kernel's BTF.
     shoal_lb::trim_heap();
     shoal_confine::NET.filter_process().map_err(NetError::Confine)?;
     if let Some(streams) = process.engine.streams() {

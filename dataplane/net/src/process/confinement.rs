@@ -20,7 +20,7 @@ const OF_HOST: &[(&str, Access)] = &[
     (SOCKET_DIR, Listen),
     (resolvers::FILE, Read),
     // The kernel's version, for offloads and BPF programs. Its BTF is left out: no program needs
-    // it, and aya would parse it for each object.
+    // it, and aya would parse it anyway.
     ("/proc/sys/kernel/osrelease", Read),
     ("/proc/version_signature", Read),
     // The number of processors, for threads and maps.

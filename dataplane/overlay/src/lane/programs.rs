@@ -5,7 +5,7 @@ use super::{
     system::{Memory, TCX_EGRESS, TCX_INGRESS, Words, attach},
 };
 use aya::{
-    Ebpf, EbpfLoader,
+    Ebpf,
     maps::{Array, HashMap as BpfHashMap, Map, MapData, MapError, RingBuf},
     programs::SchedClassifier,
 };
@@ -73,7 +73,7 @@ impl Programs {
         let prober = Socket::new(Domain::IPV4, Type::DGRAM.nonblocking(), None)?;
         prober.bind_device(Some(device.as_bytes()))?;
         let ifindex = name_to_index(&prober, device)?;
-        let mut ebpf = EbpfLoader::new().load(shoal_objects::LANE).map_err(io::Error::other)?;
+        let mut ebpf = shoal_objects::load(shoal_objects::LANE).map_err(io::Error::other)?;
         let config = Config { prober: socket_cookie(&prober)?, device: ifindex.into() };
         let mut configs: Array<_, Config> = take(&mut ebpf, "LANE_CONFIG")?;
         configs.set(0, config, 0).map_err(io::Error::other)?;
