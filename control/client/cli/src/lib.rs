@@ -48,10 +48,10 @@ use std::{
 /// flags, 1 for arguments. Help ends it with 0.
 pub fn parse<P: clap::Parser>() -> P {
     // Of a repeated flag the last one counts.
-    let command = P::command().args_override_self(true);
-    let parsed = parse_with(command.clone()).or_else(|refusal| match refusal.use_stderr() {
+    let command = || P::command().args_override_self(true);
+    let parsed = parse_with(command()).or_else(|refusal| match refusal.use_stderr() {
         // Only now, since these values would be in each help.
-        true => parse_with(with_switch_values(command)).map_err(|_| refusal),
+        true => parse_with(with_switch_values(command())).map_err(|_| refusal),
         false => Err(refusal),
     });
     parsed.unwrap_or_else(|refusal| {
