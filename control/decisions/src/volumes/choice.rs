@@ -143,6 +143,11 @@ pub fn choose_copy<'a>(
         Some(_) => displaced(task, is_left, now),
         None => displaced(&losses::without_data(task, volume), is_left, now),
     }));
+    // A container may have restored the chosen copy, which its node cannot tell from an empty one.
+    if chosen.has_volume(volume) {
+        let held = losses::held_for(state, volume).filter(|held| held.node.id == chosen.id);
+        changes.extend(held.map(|held| held.release(volume)));
+    }
     Ok((changes, chosen))
 }
 

@@ -24,6 +24,10 @@ impl<'a> Held<'a> {
         (!volumes.is_empty()).then_some(Held { task, node, volumes })
     }
 
+    pub(super) fn release(&self, volume: &str) -> Change {
+        Change::Put(Object::Task(without_data(self.task, volume).into()))
+    }
+
     /// Whether it was placed by a claim whose volume was already gone. Its successor waits without a
     /// node, so that a recovery can choose any.
     pub(super) fn is_misplaced(&self, state: &State, volumes: &Volumes<'_>) -> bool {
@@ -44,14 +48,15 @@ pub(super) fn all_held(state: &State) -> impl Iterator<Item = Held<'_>> {
     tasks.filter_map(|task| Held::of(state, task))
 }
 
+pub(super) fn held_for<'a>(state: &'a State, volume: &str) -> impl Iterator<Item = Held<'a>> {
+    all_held(state).filter(move |held| held.volumes.iter().any(|name| name == volume))
+}
+
 /// Lets the tasks that wait for this volume on their nodes start without its data. Also returns one
 /// of these nodes, or `None` if no task waits.
 pub(super) fn release<'a>(state: &'a State, volume: &str) -> Option<(Vec<Change>, &'a Node)> {
-    let waiting = all_held(state).filter(|held| held.volumes.iter().any(|name| name == volume));
-    let waiting = Vec::from_iter(waiting);
-    let changes = waiting
-        .iter()
-        .map(|held| Change::Put(Object::Task(without_data(held.task, volume).into())));
+    let waiting = Vec::from_iter(held_for(state, volume));
+    let changes = waiting.iter().map(|held| held.release(volume));
     Some((changes.collect(), waiting.first()?.node))
 }
 

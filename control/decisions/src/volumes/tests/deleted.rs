@@ -68,3 +68,15 @@ fn a_task_returns_to_the_node_that_has_lost_its_anonymous_volume() {
     run(&mut world);
     assert_eq!(nodes(&world, "db"), ["n3"]);
 }
+
+#[test]
+fn choosing_a_copy_that_a_container_has_restored_ends_the_wait() {
+    let mut world = with_database();
+    put_to_sleep(&mut world);
+    world.scale("db", 1);
+    world.settle();
+    hold(&mut world);
+    set_volume(&mut world, "n1", "rows", true);
+    choose(&mut world, "rows", Some("n1")).unwrap();
+    assert_eq!(world.running("db")[0].empty_volumes, ["rows"]);
+}
