@@ -108,7 +108,7 @@ impl Drop for Capture {
 impl Recording {
     /// Whether the recording contains these bytes.
     pub fn contains(&self, needle: &str) -> bool {
-        self.bytes.windows(needle.len()).any(|window| window == needle.as_bytes())
+        memchr::memmem::find(&self.bytes, needle.as_bytes()).is_some()
     }
 
     /// Returns the packets that match a filter, one line each, in tcpdump's format.

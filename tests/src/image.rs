@@ -4,7 +4,7 @@
 use crate::busybox;
 use anyhow::{Context as _, bail};
 use shoal_images::testimage::busybox_archive;
-use std::{net::IpAddr, path::Path};
+use std::{net::IpAddr, path::Path, sync::OnceLock};
 
 /// The image's name. Without arguments the container serves [`Page`]s on port 80. Other commands
 /// can use its busybox.
@@ -21,9 +21,15 @@ const PAGE: &str = "#!/bin/sh\n\
 
 /// Returns the archive in the format of `docker save`.
 pub fn web_image() -> anyhow::Result<Vec<u8>> {
+    // Many tests of one process need it, and hashing busybox is slow in a debug build.
+    static ARCHIVE: OnceLock<Vec<u8>> = OnceLock::new();
+    if let Some(archive) = ARCHIVE.get() {
+        return Ok(archive.clone());
+    }
     let files: [(&str, &[u8], u32); 1] = [("www/cgi-bin/index.cgi", PAGE.as_bytes(), 0o755)];
-    busybox_archive(busybox()?, WEB_IMAGE, &["/bin/sh", "-c", COMMAND], &files)
-        .context("cannot create the test image")
+    let archive = busybox_archive(busybox()?, WEB_IMAGE, &["/bin/sh", "-c", COMMAND], &files)
+        .context("cannot create the test image")?;
+    Ok(ARCHIVE.get_or_init(|| archive).clone())
 }
 
 /// The directories that a container of [`WEB_IMAGE`] mounts to run this machine's programs.
