@@ -204,7 +204,10 @@ impl Standbys {
     /// Gives each copy the thread that its duty or the directions ask for.
     fn keep(&self, keepers: &mut BTreeMap<PairId, Keeper>, directions: &Directions) {
         let duties = self.node.lock().duties().clone();
-        let discarded = directions.discard.iter().map(|id| (*id, Purpose::Discard));
+        // A keeper is reported like a copy, so one for a deleted copy would be ordered again for ever.
+        let present = self.copies();
+        let discarded = directions.discard.iter().filter(|id| present.contains(id));
+        let discarded = discarded.map(|id| (*id, Purpose::Discard));
         let retired = directions.retire.iter().map(|id| (*id, Purpose::Retire));
         let kept = duties.keeps.iter().map(|(id, duty)| {
             let pair = &duty.pair;

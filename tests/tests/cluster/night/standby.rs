@@ -209,6 +209,12 @@ fn a_standby_that_cannot_follow_keeps_its_copy_and_an_operator_takes_over() {
 
     cluster.reboot(&[1]).unwrap();
     assert_eq!(cluster.node(0).next_round().unwrap().standby, "node2");
+    wait_for("a complete list of copies", patiently(), || {
+        let list = cluster.node(0).api("GET", "/shoal/copies", "")?.body;
+        ensure!(list.contains(r#""Awaited":[]"#), "{list}");
+        Ok(())
+    })
+    .unwrap();
     sh(cluster.node(0), "shoal service update -d --label-rm shoal.standby app");
     wait_for("the copy's removal", patiently(), || {
         ensure!(sh(cluster.node(1), "shoal ps -q; ls -A volumes") == "data\nmore");
