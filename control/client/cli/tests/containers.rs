@@ -1,6 +1,7 @@
 //! Images and containers with this command line, from `load` to `system prune`. This program is also
 //! the shim of the containers it starts, so it has a main of its own.
 #![expect(clippy::unwrap_used, reason = "a test, though with a main of its own")]
+use libtest_mimic::{Arguments, Trial};
 use shoal_api::{
     memory::MemorySwarm,
     testserver::{TestServer, run},
@@ -21,17 +22,13 @@ fn main() -> ExitCode {
     match args.next().as_deref().and_then(|a| a.to_str()) {
         Some("shim") => return shoal_containers::shim_main(args),
         Some("shim-exec") => return shoal_containers::exec_main(args),
-        // What test runners ask a program for; the tests here are one sequence.
-        Some("--list") => {
-            println!("commands_work_on_images_and_containers: test");
-            return ExitCode::SUCCESS;
-        }
         _ => {}
     }
-    commands_work_on_images_and_containers();
-    println!("test commands_work_on_images_and_containers ... ok");
-    println!("\ntest result: ok. 1 passed; 0 failed; 0 ignored");
-    ExitCode::SUCCESS
+    let trial = Trial::test("commands_work_on_images_and_containers", || {
+        commands_work_on_images_and_containers();
+        Ok(())
+    });
+    libtest_mimic::run(&Arguments::from_args(), vec![trial]).exit_code()
 }
 
 fn shoal(s: &TestServer, args: &[&str], input: &[u8]) -> (i32, String, String) {

@@ -7,6 +7,7 @@ use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
+use libtest_mimic::{Arguments, Trial};
 use serde_json::{Value, json};
 use shoal_containers::{ContainerState, Runtime, RuntimeConfig, remove_cgroup_parent};
 use shoal_images::{ImageStore, testimage::busybox_archive};
@@ -18,7 +19,6 @@ use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
 const BUSYBOX: &str = "/bin/busybox";
-const NAME: &str = "containers_live_by_their_policies";
 /// A container that runs until it is stopped, and ends at once then.
 const SERVE: &str = "trap 'exit 0' TERM; while :; do sleep 0.05; done";
 
@@ -27,13 +27,16 @@ fn main() -> ExitCode {
     match args.next().as_deref().and_then(|a| a.to_str()) {
         Some("shim") => return shoal_containers::shim_main(args),
         Some("shim-exec") => return shoal_containers::exec_main(args),
-        // What test runners ask a program for; the tests here are one sequence.
-        Some("--list") => {
-            println!("{NAME}: test");
-            return ExitCode::SUCCESS;
-        }
         _ => {}
     }
+    let trial = Trial::test("containers_live_by_their_policies", || {
+        containers_live_by_their_policies();
+        Ok(())
+    });
+    libtest_mimic::run(&Arguments::from_args(), vec![trial]).exit_code()
+}
+
+fn containers_live_by_their_policies() {
     let home = Home::new();
     home.daemon(async |node| {
         failures_are_limited(&node).await;
@@ -56,9 +59,6 @@ fn main() -> ExitCode {
         a_link_has_the_addresses_of_both_families(&node).await;
     });
     containers_survive_the_engine(&home);
-    println!("test {NAME} ... ok");
-    println!("\ntest result: ok. 1 passed; 0 failed; 0 ignored");
-    ExitCode::SUCCESS
 }
 
 /// [`Standalone`] with what it works with.

@@ -5,6 +5,7 @@ mod cluster;
 mod fixture;
 mod node;
 
+use libtest_mimic::{Arguments, Trial};
 use std::process::ExitCode;
 
 const TESTS: [(&str, fn()); 2] = [
@@ -20,17 +21,14 @@ fn main() -> ExitCode {
     match args.next().as_deref().and_then(|a| a.to_str()) {
         Some("shim") => return shoal_containers::shim_main(args),
         Some("shim-exec") => return shoal_containers::exec_main(args),
-        // What test runners ask a program for.
-        Some("--list") => {
-            TESTS.iter().for_each(|(name, _)| println!("{name}: test"));
-            return ExitCode::SUCCESS;
-        }
         _ => {}
     }
-    for (name, test) in TESTS {
-        test();
-        println!("test {name} ... ok");
-    }
-    println!("\ntest result: ok. {} passed; 0 failed; 0 ignored", TESTS.len());
-    ExitCode::SUCCESS
+    let trials = TESTS.map(|(name, test)| {
+        Trial::test(name, move || {
+            test();
+            Ok(())
+        })
+    });
+    let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
+    libtest_mimic::run(&arguments, trials.into()).exit_code()
 }
