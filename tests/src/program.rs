@@ -102,15 +102,16 @@ pub fn start_logging(command: &mut Command, log: &Path) -> anyhow::Result<()> {
 
 /// Records that the calling test cannot check something, and why. `cargo xtask test` then counts
 /// the test as skipped. If you can know the obstacle in advance, name it in `xtask/needs.txt`.
+///
+/// # Panics
+///
+/// Under `cargo test` and nextest, which would count the test as passed.
 pub fn skip(what: &str, reason: &str) {
+    let Some(path) = env::var_os("SHOAL_SKIPS") else { panic!("cannot test {what}: {reason}") };
     eprintln!("not run: {what}: {reason}");
     let thread = std::thread::current();
     let test = thread.name().unwrap_or(what);
-    if let Some(path) = env::var_os("SHOAL_SKIPS")
-        && let Ok(mut file) = fs::OpenOptions::new().create(true).append(true).open(path)
-    {
-        // The line is already on standard error. At worst the disk is full.
-        let line = format!("the rest of {test}: {what}: {}\n", reason.replace('\n', " "));
-        file.write_all(line.as_bytes()).ok();
-    }
+    let line = format!("the rest of {test}: {what}: {}\n", reason.replace('\n', " "));
+    let file = fs::OpenOptions::new().create(true).append(true).open(path);
+    file.and_then(|mut file| file.write_all(line.as_bytes())).expect("the skip is recorded");
 }

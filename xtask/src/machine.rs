@@ -33,6 +33,11 @@ fn obstacle(need: &str) -> anyhow::Result<Option<String>> {
     Ok((!ended.status.success()).then_some(cause))
 }
 
+/// Whether this is a run of continuous integration.
+pub(crate) fn is_ci() -> bool {
+    env::var_os("CI").is_some_and(|value| !value.is_empty())
+}
+
 pub(crate) fn runs_clusters() -> bool {
     OBSTACLES.is_empty()
 }

@@ -2,14 +2,11 @@
 //! the eBPF toolchain. `ebpf/objects/built` holds the objects without debug sections, and a digest
 //! of the sources they were built from.
 
-use crate::{btf, toolchain, toolchain::Toolchain, workspace};
+use crate::{btf, machine, process, toolchain, toolchain::Toolchain, workspace};
 use anyhow::{Context as _, bail, ensure};
 use object::{File, Object as _, ObjectSection as _, build::elf};
-use sha2::{Digest as _, Sha256};
 use std::{
-    env,
-    fmt::Write as _,
-    fs,
+    env, fs,
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -23,15 +20,6 @@ pub(crate) const SHIPPED: [&str; 6] = ["shoal", "xdp", "workers", "names", "lane
 const ROOT_DESCRIPTOR: u8 = 6;
 /// The section with the types.
 const BTF: &str = ".BTF";
-/// Files and directories that the objects are built from.
-const SOURCES: [&str; 6] = [
-    "ebpf/maps/Cargo.toml",
-    "ebpf/maps/src",
-    "ebpf/programs/.cargo/config.toml",
-    "ebpf/programs/Cargo.lock",
-    "ebpf/programs/Cargo.toml",
-    "ebpf/programs/src",
-];
 
 /// Result of comparing freshly built objects with those in the sources.
 pub(crate) enum Comparison {
@@ -53,6 +41,7 @@ pub(crate) fn provide() -> anyhow::Result<()> {
     {
         return Ok(());
     }
+    ensure!(!machine::is_ci(), "{BUILT} is out of date: run `cargo xtask build` and commit it");
     println!("The eBPF programs were changed: building {BUILT} anew.");
     let toolchain = toolchain::prepare()?;
     for (name, object) in build(&toolchain)? {
@@ -114,24 +103,8 @@ fn record_file() -> PathBuf {
 
 /// Returns the digest of all sources of the objects.
 fn record_of_sources() -> anyhow::Result<String> {
-    let mut files = Vec::new();
-    for source in SOURCES {
-        workspace::collect(&workspace::root().join(source), &mut files)
-            .with_context(|| format!("cannot read {source}"))?;
-    }
-    files.sort();
-    let mut digest = Sha256::new();
-    for file in files {
-        let name = file.strip_prefix(workspace::root())?.display().to_string();
-        let content = fs::read(&file)?;
-        digest.update(format!("{name}\0{}\0", content.len()));
-        digest.update(content);
-    }
-    let mut text = String::new();
-    for byte in digest.finalize() {
-        write!(text, "{byte:02x}")?;
-    }
-    Ok(text)
+    let digest = process::output(&mut Command::new(workspace::root().join("xtask/ebpf-digest")))?;
+    Ok(digest.trim_end().to_owned())
 }
 
 /// Removes the debug sections, which are three quarters of the object. BTF stays, as the kernel

@@ -141,7 +141,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     if let Ok(value) = env::var(REQUIRE_ALL) {
         environment.push((REQUIRE_ALL, value));
     }
-    environment.extend(program.iter().map(|program| (PROGRAM, program.display().to_string())));
+    let program = program.clone().unwrap_or_else(|| workspace::target().join("debug/shoal"));
+    environment.push((PROGRAM, program.display().to_string()));
     if let Some(given) = earlier {
         let start = Instant::now();
         environment.push((EARLIER, earlier::program(given)?.display().to_string()));

@@ -5,7 +5,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use shoal_images::testimage;
 use shoal_registry::testregistry::{Options, TestRegistry, USER};
-use shoal_tests::{Cluster, Node, Outcome, Segment, address, busybox, patiently, skip, wait_for};
+use shoal_tests::{Cluster, Node, Outcome, Segment, address, busybox, patiently, wait_for};
 use std::{
     fs,
     io::Write as _,
@@ -119,9 +119,6 @@ fn a_service_s_nodes_pull_its_image_with_its_credentials() {
 
 #[test]
 fn a_task_says_that_its_image_is_for_another_platform() {
-    if Path::new("/proc/sys/fs/binfmt_misc/qemu-s390x").exists() {
-        return skip("an image for another platform", "this machine has an emulator for s390x");
-    }
     let cluster = cluster();
     let node = cluster.node(0);
     let layer = testimage::busybox_layer(busybox().unwrap(), &[]).unwrap();

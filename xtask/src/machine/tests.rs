@@ -17,14 +17,15 @@ fn sample_with_a_longer_name() {}
 fn run(table: &str, variables: &[&str], arguments: &[&str]) -> (bool, String) {
     let name = format!("shoal-runner-{}-{:?}", std::process::id(), thread::current().id());
     let root = env::temp_dir().join(name);
-    for directory in ["xtask", "deps", "crate"] {
+    for directory in ["xtask", "deps", "crate", "ebpf/objects/built"] {
         fs::create_dir_all(root.join(directory)).unwrap();
     }
-    for script in ["xtask/runner", "xtask/probe"] {
-        symlink(workspace::root().join(script), root.join(script)).unwrap();
+    for path in ["xtask/runner", "xtask/probe", "xtask/ebpf-digest", "ebpf/maps", "ebpf/programs"] {
+        symlink(workspace::root().join(path), root.join(path)).unwrap();
     }
     symlink(env::current_exe().unwrap(), root.join("deps/program-0123")).unwrap();
     fs::write(root.join("xtask/needs.txt"), format!("{table}\n")).unwrap();
+    fs::write(root.join("ebpf/objects/built/record"), "another digest\n").unwrap();
     let mut runner = Command::new(root.join("xtask/runner"));
     runner.current_dir(root.join("crate")).env_clear().env("PATH", env::var("PATH").unwrap());
     runner.envs(variables.iter().map(|name| (name, "1"))).env("SHOAL_DOCKER", "/nonexistent");
@@ -66,6 +67,27 @@ fn in_ci_a_skip_fails_unless_not_every_machine_can_get_what_is_missing() {
     assert!(!succeeded && output.contains(" 1 passed"), "{output}");
     assert!(run("crate * SHOAL_EARLIER SHOAL_TRAEFIK", &["CI"], &[]).0);
     assert!(!run("crate * SHOAL_TRAEFIK", &["SHOAL_REQUIRE_ALL"], &[]).0);
+}
+
+#[test]
+fn nextest_is_told_to_skip_a_test_that_lacks_something() {
+    let table = "crate machine::tests::nextest_is_told docker";
+    let (succeeded, output) = run(table, &["NEXTEST"], &["--list"]);
+    assert!(succeeded && output.contains("a_test_that_lacks_something: test\n"), "{output}");
+    assert!(!output.contains("a_program_that_is_no_test"), "{output}");
+    assert!(!run(table, &["NEXTEST", "CI"], &["--list"]).0);
+}
+
+#[test]
+fn a_test_that_nextest_starts_is_never_skipped() {
+    let (_, output) = run("crate * docker", &["NEXTEST"], &["--exact"]);
+    assert!(output.contains("::sample ... ok"), "{output}");
+}
+
+#[test]
+fn no_test_runs_with_outdated_ebpf_objects() {
+    let (succeeded, output) = run("crate * ebpf?", &[], &[]);
+    assert!(!succeeded && output.is_empty(), "{output}");
 }
 
 #[test]
