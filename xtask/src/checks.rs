@@ -15,26 +15,25 @@ use std::{
     time::Instant,
 };
 
-/// Runs the checks that need only Rust's own tools.
-pub(crate) fn quick(tally: &mut Tally) -> anyhow::Result<()> {
-    check("format", &mut cargo(&["fmt", "--all", "--check"]), tally)?;
-    let mut kernel_side = cargo(&["fmt", "--check"]);
+/// Fails on any warning of the build, and checks the format, the sources and the dependencies.
+pub(crate) fn lints(warnings: u64, tally: &mut Tally) -> anyhow::Result<()> {
+    let fault = (warnings > 0).then(|| format!("lints ({warnings} warnings, shown above)"));
+    tally.check(Vec::from_iter(fault));
+    tally.skipped.push(
+        "lints of the eBPF programs: the toolchains that can build them come without clippy"
+            .to_owned(),
+    );
+    check("format", &mut cargo::command(&["fmt", "--all", "--check"]), tally)?;
+    let mut kernel_side = cargo::command(&["fmt", "--check"]);
     kernel_side.current_dir(workspace::root().join("ebpf/programs"));
     check("format of the eBPF programs", &mut kernel_side, tally)?;
     tally.check(cargo::missing_features()?);
     tally.check(real_time::unmarked_limits()?);
-    Ok(())
-}
-
-/// Runs the checks whose tools must be compiled first.
-pub(crate) fn slow(tally: &mut Tally) -> anyhow::Result<()> {
-    ebpf_objects(tally)?;
-    setup::checkers()?;
     dependencies(tally)
 }
 
 /// Checks that the eBPF objects in the sources match their source code. Counts as one check.
-fn ebpf_objects(tally: &mut Tally) -> anyhow::Result<()> {
+pub(crate) fn ebpf_objects(tally: &mut Tally) -> anyhow::Result<()> {
     const WHAT: &str = "eBPF objects in the sources, built anew";
     let start = Instant::now();
     if !packages::can_install()
@@ -66,11 +65,16 @@ fn ebpf_objects(tally: &mut Tally) -> anyhow::Result<()> {
 }
 
 fn dependencies(tally: &mut Tally) -> anyhow::Result<()> {
-    let deny = ["deny", "--log-level", "error", "check", "licenses", "bans", "sources"];
-    check("licences and sources of dependencies", &mut cargo(&deny), tally)?;
+    let checkers = setup::Checkers::get()?;
+    let deny = |args: &[&str]| {
+        let mut deny = Command::new(&checkers.deny);
+        deny.current_dir(workspace::root()).arg("--log-level=error").args(args);
+        deny
+    };
+    let mut licences = deny(&["check", "licenses", "bans", "sources"]);
+    check("licences and sources of dependencies", &mut licences, tally)?;
     if has_advisory_database() {
-        let deny = ["deny", "--offline", "--log-level", "error", "check", "advisories"];
-        check("security advisories", &mut cargo(&deny), tally)?;
+        check("security advisories", &mut deny(&["--offline", "check", "advisories"]), tally)?;
     } else {
         tally.skipped.push(
             "security advisories: the database is missing; `cargo xtask advisories` downloads it"
@@ -79,7 +83,7 @@ fn dependencies(tally: &mut Tally) -> anyhow::Result<()> {
     }
     // Called directly. As a subcommand it misreads its arguments if cargo also started this
     // process.
-    let mut machete = Command::new(workspace::tools()?.join("bin/cargo-machete"));
+    let mut machete = Command::new(&checkers.machete);
     machete.arg("--skip-target-dir").current_dir(workspace::root());
     machete.env_remove("CARGO").env_remove("CARGO_PKG_NAME");
     check("unused dependencies", &mut machete, tally)
@@ -95,13 +99,6 @@ fn has_advisory_database() -> bool {
         return false;
     };
     databases.flatten().any(|database| database.path().join(".git").exists())
-}
-
-fn cargo(args: &[&str]) -> Command {
-    let mut cargo = cargo::command(args);
-    // cargo finds the subcommands `deny` and `machete` in this `PATH`.
-    cargo.env("PATH", workspace::path_with_tools().unwrap_or_default());
-    cargo
 }
 
 /// Prints a check's heading, output and result at once, since the build prints meanwhile.

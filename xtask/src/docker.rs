@@ -228,7 +228,7 @@ pub(crate) fn compose() -> Option<PathBuf> {
 }
 
 /// Gets a program of conda-forge, below `target/`. `None` without micromamba.
-fn from_conda_forge(package: &str) -> Option<PathBuf> {
+pub(crate) fn from_conda_forge(package: &str) -> Option<PathBuf> {
     let directory = workspace::root().join("target").join(package);
     let program = directory.join("bin").join(package);
     if program.is_file() {

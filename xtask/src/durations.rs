@@ -30,7 +30,7 @@ impl Stopwatch {
         if let Some((name, _)) =
             line.strip_prefix("test ").and_then(|line| line.split_once(" ... "))
         {
-            self.running = Some(name.to_owned());
+            self.running = Some(name.trim_end().to_owned());
         }
         let has_failed = line.ends_with("FAILED");
         if !has_failed && !line.ends_with("ok") {

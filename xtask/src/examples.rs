@@ -1,7 +1,7 @@
 //! Finds out whether documentation has examples. To look for them itself, cargo reads each crate
 //! once more, one after the other.
 
-use crate::{test::TestProgram, workspace};
+use crate::{test_programs::TestProgram, workspace};
 use std::{collections::BTreeSet, fs};
 
 /// Whether a crate of these programs has an example in its documentation.

@@ -27,13 +27,14 @@ mod projects;
 mod real_time;
 mod release;
 mod releases;
-mod schedule;
 mod setup;
+mod shared_clusters;
 mod simulate;
 mod soak;
 mod suites;
 mod tally;
 mod test;
+mod test_programs;
 mod test_runs;
 mod toolchain;
 mod vm;
@@ -47,7 +48,7 @@ use std::{path::PathBuf, process::ExitCode};
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
 enum Task {
-    /// Install what building and testing need; quick when all of it is there
+    /// Install what all test suites and the eBPF programs need; quick when all of it is there
     Setup,
     /// Build the `shoal` program, and the eBPF programs in it if they were changed
     Build {
@@ -107,7 +108,7 @@ enum Task {
         #[arg(long)]
         stop: bool,
     },
-    /// Check format and lints, and run the unit tests and the short cluster tests
+    /// Run the crates' tests and the cluster tests of the main job
     Test(test::Options),
     /// Run the tests that depend on the kernel, the demo or the package in a virtual machine
     #[command(group = ArgGroup::new("whole").args(["demo", "host", "cluster"]))]
@@ -216,8 +217,10 @@ fn main() -> ExitCode {
 fn run(task: Task) -> anyhow::Result<()> {
     match task {
         Task::Setup => {
-            setup::run(setup::Purpose::Tests)?;
-            setup::checkers()?;
+            let suites = suites::Suites::read()?;
+            needs::Selection::of_items(suites.items(&suites::Suite::ALL)).provide()?;
+            setup::Checkers::get()?;
+            toolchain::prepare()?;
             println!("All that building and testing need is here.");
             Ok(())
         }

@@ -1,13 +1,14 @@
 //! Gets what tests need besides the build: Debian packages, and programs that are unpacked below
-//! `target/`. A run of some tests gets only what `xtask/needs.txt` names for these.
+//! `target/`. A run gets only what `xtask/needs.txt` names for its tests.
 
 use crate::{
     docker, machine,
     packages::{self, Package},
-    process,
-    test::TestProgram,
+    setup,
+    suites::Item,
+    test_programs::{MULTI_NODE_DIRECTORY, TestProgram},
 };
-use std::{env, path::PathBuf, process::Command};
+use std::{collections::BTreeSet, env, path::PathBuf};
 
 const TABLE: &str = include_str!("../needs.txt");
 
@@ -81,41 +82,72 @@ const PROGRAMS: &[(&str, Get)] = &[
     ("SHOAL_TRAEFIK", docker::traefik),
 ];
 
-/// The tests of a run.
-pub(crate) enum Selection {
-    All,
-    /// The lines of the table that apply to them.
-    Only(String),
+/// What the tests of a run need.
+pub(crate) struct Selection {
+    needs: BTreeSet<&'static str>,
 }
 
 impl Selection {
-    pub(crate) fn of(programs: &[TestProgram], filter: Option<&str>) -> anyhow::Result<Self> {
-        applying(programs, filter).map(Self::Only)
+    pub(crate) fn of(
+        programs: &[TestProgram],
+        is_selected: impl Fn(&TestProgram, &str) -> bool,
+    ) -> Self {
+        Self::new(entries(TABLE).filter(|entry| entry.applies_in(programs, &is_selected)))
+    }
+
+    /// Selects by lines of `xtask/suites.txt`, which is possible before anything is built.
+    pub(crate) fn of_items<'a>(items: impl Iterator<Item = &'a Item>) -> Self {
+        let items = Vec::from_iter(items);
+        Self::new(entries(TABLE).filter(|entry| items.iter().any(|item| entry.applies_to(item))))
+    }
+
+    fn new(entries: impl Iterator<Item = Entry>) -> Self {
+        let mut needs = BTreeSet::new();
+        for entry in entries {
+            // The multi-node tests have the largest downloads, which are in vain if they cannot run.
+            if entry.directory != MULTI_NODE_DIRECTORY || machine::runs_clusters() {
+                needs.extend(entry.needs);
+            }
+        }
+        Self { needs }
     }
 
     fn has(&self, need: &str) -> bool {
-        let lines = match self {
-            Self::All => TABLE,
-            Self::Only(lines) => lines,
-        };
-        // The multi-node tests have the largest downloads, which are in vain if they cannot run.
-        entries(lines).any(|entry| {
-            entry.iter().skip(2).any(|named| named.trim_end_matches('?') == need)
-                && (entry[0] != "tests" || machine::runs_clusters())
-        })
+        self.needs.contains(need)
     }
 
-    pub(crate) fn packages(&self) -> Vec<Package> {
+    fn packages(&self) -> Vec<Package> {
         let needed = PACKAGES.iter().filter(|(name, _)| self.has(name));
         needed.map(|(name, why)| Package::new(*name, why)).collect()
     }
 
+    /// Lists and installs the packages of the build and of these tests.
+    fn install(&self) -> anyhow::Result<()> {
+        let mut programs = Vec::new();
+        for name in PROGRAMS.iter().map(|(name, _)| *name).chain(["docker", "docker-registry"]) {
+            if self.has(name) {
+                programs.push(name.trim_start_matches("SHOAL_").to_lowercase());
+            }
+        }
+        if !programs.is_empty() {
+            println!(
+                "Programs that these tests use, downloaded if missing: {}",
+                programs.join(", ")
+            );
+        }
+        let mut wanted = setup::packages_for(setup::Purpose::Build);
+        if !packages::can_install() {
+            // Tests can be skipped, but the build cannot.
+            packages::install(&wanted)?;
+        }
+        wanted.extend(self.packages());
+        optional_unless_installable(packages::install(&wanted))?;
+        Ok(())
+    }
+
     /// Gets all that these tests need, and returns the environment variables that name it.
     pub(crate) fn provide(&self) -> anyhow::Result<Vec<(&'static str, String)>> {
-        let wanted = self.packages();
-        if !wanted.is_empty() {
-            optional_unless_installable(packages::install(&wanted))?;
-        }
+        self.install()?;
         let mut path = env::var("PATH").unwrap_or_default();
         if self.has("docker-registry")
             && let Some(directory) = optional_unless_installable(docker::registry())?
@@ -148,59 +180,111 @@ fn optional_unless_installable<T>(result: anyhow::Result<T>) -> anyhow::Result<O
 }
 
 /// Returns a fault for each entry that applies to no test. `programs` are all of the workspace.
-pub(crate) fn stale_entries(programs: &[TestProgram]) -> anyhow::Result<Vec<String>> {
-    Ok(stale(TABLE, &applying(programs, None)?))
+pub(crate) fn stale_entries(programs: &[TestProgram]) -> Vec<String> {
+    let mut faults = Vec::new();
+    for entry in entries(TABLE).filter(|entry| !entry.applies_in(programs, |_, _| true)) {
+        let Entry { directory, pattern, .. } = entry;
+        faults.push(format!("xtask/needs.txt: no test matches `{directory} {pattern}`"));
+    }
+    faults
 }
 
-fn stale(table: &str, applying: &str) -> Vec<String> {
-    let applying = Vec::from_iter(entries(applying));
-    let stale = entries(table).filter(|entry| !applying.contains(entry));
-    stale.map(|entry| format!("xtask/needs.txt: no test matches `{}`", entry.join(" "))).collect()
+/// A line of the table.
+struct Entry {
+    directory: &'static str,
+    pattern: &'static str,
+    needs: Vec<&'static str>,
 }
 
-/// Returns the lines of the table that apply to the tests whose names contain `filter`.
-fn applying(programs: &[TestProgram], filter: Option<&str>) -> anyhow::Result<String> {
-    let lines = |program: &TestProgram| {
-        let mut runner = Command::new(machine::runner());
-        runner.current_dir(&program.directory).arg("--entries").arg(&program.executable);
-        process::output(runner.args(filter))
-    };
-    programs.iter().map(lines).collect()
+impl Entry {
+    fn applies_in(
+        &self,
+        programs: &[TestProgram],
+        is_selected: impl Fn(&TestProgram, &str) -> bool,
+    ) -> bool {
+        programs.iter().filter(|program| program.package == self.directory).any(|program| {
+            let mut tests = program.tests.iter();
+            tests.any(|test| self.matches(&program.target, test) && is_selected(program, test))
+        })
+    }
+
+    fn applies_to(&self, item: &Item) -> bool {
+        let is_for_clusters = self.directory == MULTI_NODE_DIRECTORY;
+        match item {
+            Item::Program { directory, .. } => !is_for_clusters && self.directory == directory,
+            Item::ClusterTest { program, test } => is_for_clusters && self.matches(program, test),
+        }
+    }
+
+    /// Matches as `xtask/runner` does.
+    fn matches(&self, program: &str, test: &str) -> bool {
+        begins_like(test, self.pattern) || begins_like(&format!("{program}/{test}"), self.pattern)
+    }
 }
 
-/// Returns the words of each entry: a directory, a pattern and needs.
-fn entries(lines: &str) -> impl Iterator<Item = Vec<&str>> {
-    let lines = lines.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines.map(|line| line.split_whitespace().collect())
+fn begins_like(name: &str, pattern: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let Some(rest) = parts.next().and_then(|first| name.strip_prefix(first)) else { return false };
+    parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)).is_some()
+}
+
+fn entries(table: &'static str) -> impl Iterator<Item = Entry> {
+    table.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
+        let mut words = line.split_whitespace();
+        let directory = words.next()?;
+        let pattern = words.next()?;
+        let needs = words.map(|need| need.trim_end_matches('?')).collect();
+        Some(Entry { directory, pattern, needs })
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::suites::{Suite, Suites};
 
     #[test]
     fn tests_without_an_entry_get_nothing() {
-        let variables = Selection::Only(String::new()).provide().unwrap();
-        assert_eq!(variables, [("PATH", env::var("PATH").unwrap())]);
+        let item = Item::Program { directory: "tests".into(), program: "shoal_tests".into() };
+        assert!(Selection::of_items([&item].into_iter()).needs.is_empty());
     }
 
     #[test]
     fn tests_get_the_packages_of_their_entries_and_no_others() {
-        let packages = Selection::Only("a curl root bzip2\nb * pebble?\n".to_owned()).packages();
+        let packages = Selection::new(entries("a curl root bzip2\nb * pebble?\n")).packages();
         assert_eq!(Vec::from_iter(packages.iter().map(|p| p.name.as_str())), ["bzip2", "pebble"]);
     }
 
     #[test]
+    fn the_quick_suite_needs_none_of_the_large_programs() {
+        let suites = Suites::read().unwrap();
+        let large = ["SHOAL_CHROMIUM", "SHOAL_DOCKERD", "SHOAL_POSTGRES", "default-jre-headless"];
+        for entry in
+            entries(TABLE).filter(|entry| large.iter().any(|need| entry.needs.contains(need)))
+        {
+            assert_eq!(suites.items(&[Suite::Quick]).find(|item| entry.applies_to(item)), None);
+        }
+    }
+
+    #[test]
     fn all_that_can_be_provided_is_needed_by_a_test() {
-        let named = Vec::from_iter(entries(TABLE).flatten().map(|need| need.trim_end_matches('?')));
+        let named = Vec::from_iter(entries(TABLE).flat_map(|entry| entry.needs));
         for name in PACKAGES.iter().map(|p| p.0).chain(PROGRAMS.iter().map(|p| p.0)) {
             assert!(named.contains(&name), "{name}");
         }
     }
 
     #[test]
+    fn a_pattern_matches_the_beginning_of_a_name() {
+        assert!(begins_like("mesh::kept_nginx_test", "mesh::*nginx"));
+        assert!(begins_like("mesh::kept", "*"));
+        assert!(!begins_like("http::mesh::nginx", "mesh::*nginx"));
+        assert!(!begins_like("mesh::kept", "mesh::*nginx"));
+    }
+
+    #[test]
     fn an_entry_that_applies_to_no_test_is_a_fault() {
-        let faults = stale("# A comment.\n\na  old::  root\na  new::  root\n", "a new:: root\n");
-        assert_eq!(faults, ["xtask/needs.txt: no test matches `a old:: root`"]);
+        let fault = "xtask/needs.txt: no test matches `tests cluster/`";
+        assert!(stale_entries(&[]).contains(&fault.to_owned()));
     }
 }

@@ -1,6 +1,12 @@
 //! Compares how a folder of Compose projects runs with Docker Compose and with `shoal stack deploy`.
 
-use crate::{machine, needs::Selection, object, setup, test, workspace};
+use crate::{
+    machine,
+    needs::Selection,
+    object, setup, test,
+    test_programs::{Build, Scope},
+    workspace,
+};
 use anyhow::{Context as _, ensure};
 use std::path::PathBuf;
 
@@ -28,8 +34,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     machine::require_clusters()?;
     setup::run(setup::Purpose::Build)?;
     object::provide()?;
-    let programs = test::build_clusters()?;
-    let mut environment = Selection::of(&programs, Some(TEST))?.provide()?;
+    let programs = Build::PLAIN.run(Scope::Clusters)?.programs;
+    let mut environment = Selection::of(&programs, |_, test| test.contains(TEST)).provide()?;
     let has_compose = environment.iter().any(|(name, _)| *name == "SHOAL_COMPOSE");
     ensure!(has_compose, "the comparison needs Docker Compose");
     environment.push(("SHOAL_PROJECTS", options.folder.display().to_string()));

@@ -4,7 +4,7 @@
 
 mod source;
 
-use crate::{test::TestProgram, test_runs, workspace};
+use crate::{test_programs::TestProgram, workspace};
 use std::{
     collections::BTreeSet,
     fs,
@@ -72,7 +72,7 @@ impl Claims {
         let mut claims = Self::default();
         for TestSource { path, text } in test_sources()? {
             let functions = source::timed_functions(&text);
-            if !functions.is_empty() && !claims.add(&path, &functions, programs)? {
+            if !functions.is_empty() && !claims.add(&path, &functions, programs) {
                 let fault = format!("{} uses `timing`, but none of its tests does", path.display());
                 claims.without_test.push(fault);
             }
@@ -81,22 +81,17 @@ impl Claims {
     }
 
     /// Adds those functions of a file that are tests. Returns whether there is one.
-    fn add(
-        &mut self,
-        file: &Path,
-        functions: &BTreeSet<&str>,
-        programs: &[TestProgram],
-    ) -> anyhow::Result<bool> {
+    fn add(&mut self, file: &Path, functions: &BTreeSet<&str>, programs: &[TestProgram]) -> bool {
         let mut has_test = false;
         for program in programs.iter().filter(|program| file.starts_with(&program.directory)) {
-            for test in test_runs::list(program, None)? {
+            for test in &program.tests {
                 if test.rsplit("::").next().is_some_and(|name| functions.contains(name)) {
                     self.tests.insert(format!("{} {test}", program.name));
                     has_test = true;
                 }
             }
         }
-        Ok(has_test)
+        has_test
     }
 
     pub(crate) fn has(&self, program: &TestProgram, test: &str) -> bool {

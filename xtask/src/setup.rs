@@ -2,20 +2,17 @@
 
 use crate::{
     cargo::{self, Incremental},
-    docker,
-    needs::Selection,
-    object,
+    docker, object,
     packages::{self, Package},
     process, toolchain, workspace,
 };
-use std::fs;
+use std::{fs, path::PathBuf};
 
 /// What the set-up is for. Each purpose includes the requirements of those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     Build,
     Demo,
-    Tests,
     Bench,
 }
 
@@ -27,14 +24,16 @@ const GOTATUN: &str = "0.10.2";
 
 /// Installs missing programs and packages, after printing their names and reasons.
 pub(crate) fn run(purpose: Purpose) -> anyhow::Result<()> {
+    packages::install(&packages_for(purpose))
+}
+
+pub(crate) fn packages_for(purpose: Purpose) -> Vec<Package> {
     let mut wanted = vec![
         Package::new("build-essential", "C compiler and linker, for ring, zstd and Rust itself"),
         Package::new("pkg-config", "finds libseccomp"),
         Package::new("libseccomp-dev", "system call filters of containers"),
     ];
-    if purpose == Purpose::Tests {
-        wanted.extend(Selection::All.packages());
-    } else if purpose >= Purpose::Demo {
+    if purpose >= Purpose::Demo {
         wanted.extend([
             Package::new("busybox-static", "a static busybox with httpd, for the demo's images"),
             Package::new("iproute2", "links and addresses of the cluster"),
@@ -57,20 +56,31 @@ pub(crate) fn run(purpose: Purpose) -> anyhow::Result<()> {
             wanted.push(docker::client_package());
         }
     }
-    packages::install(&wanted)?;
-    if purpose == Purpose::Tests {
-        // The tests compare the eBPF objects in the sources with freshly built ones.
-        toolchain::prepare()?;
-    }
-    Ok(())
+    wanted
 }
 
-/// Installs the programs that check dependencies. That takes no root.
-pub(crate) fn checkers() -> anyhow::Result<()> {
-    cargo_deny()?;
-    // Without optimisation it searches the sources for half a minute in every test run.
-    let why = "finds unused dependencies";
-    install_program("cargo-machete", "cargo-machete", CARGO_MACHETE, 1, why)
+/// The programs that check dependencies.
+pub(crate) struct Checkers {
+    pub(crate) deny: PathBuf,
+    pub(crate) machete: PathBuf,
+}
+
+impl Checkers {
+    /// Takes no root. Prefers conda-forge's builds, because compiling the programs takes minutes.
+    pub(crate) fn get() -> anyhow::Result<Self> {
+        if process::find("micromamba").is_some()
+            && let Some(deny) = docker::from_conda_forge("cargo-deny")
+            && let Some(machete) = docker::from_conda_forge("cargo-machete")
+        {
+            return Ok(Self { deny, machete });
+        }
+        cargo_deny()?;
+        // Without optimisation it searches the sources for half a minute in every test run.
+        let why = "finds unused dependencies";
+        install_program("cargo-machete", "cargo-machete", CARGO_MACHETE, 1, why)?;
+        let directory = workspace::tools()?.join("bin");
+        Ok(Self { deny: directory.join("cargo-deny"), machete: directory.join("cargo-machete") })
+    }
 }
 
 /// Installs the one of them that also checks advisories.
@@ -99,9 +109,7 @@ pub(crate) fn build(purpose: Purpose, release: bool) -> anyhow::Result<()> {
     let programs: &[&str] = match purpose {
         Purpose::Build => &["shoal"],
         Purpose::Demo => &["shoal", "shoal-demo", "shoal-guardian", "shoal-load"],
-        Purpose::Tests | Purpose::Bench => {
-            &["shoal", "shoal-agents", "shoal-bench", "shoal-guardian", "shoal-load"]
-        }
+        Purpose::Bench => &["shoal", "shoal-agents", "shoal-bench", "shoal-guardian", "shoal-load"],
     };
     if purpose > Purpose::Build {
         cargo.args(["--package", "shoal-tests"]);

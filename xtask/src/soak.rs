@@ -1,7 +1,13 @@
 //! Runs a real cluster under random actions and faults, for as long as asked.
 
 use crate::{
-    earlier, machine, needs::Selection, object, setup, tally::Tally, test, test_runs, workspace,
+    earlier, machine,
+    needs::Selection,
+    object, setup,
+    tally::Tally,
+    test,
+    test_programs::{Build, Scope, TestProgram},
+    test_runs, workspace,
 };
 use anyhow::{Context as _, ensure};
 use std::path::PathBuf;
@@ -39,8 +45,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     machine::require_clusters()?;
     setup::run(setup::Purpose::Build)?;
     object::provide()?;
-    let programs = test::build_clusters()?;
-    let mut environment = Selection::of(&programs, Some(SOAK))?.provide()?;
+    let programs = Build::PLAIN.run(Scope::Clusters)?.programs;
+    let mut environment = Selection::of(&programs, |_, test| test.contains(SOAK)).provide()?;
     if let Some(given) = &options.earlier {
         environment.push(("SHOAL_EARLIER", earlier::program(given)?.display().to_string()));
     }
@@ -65,7 +71,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 
 /// Runs the default seed for three minutes, as one test of a whole run.
 pub(crate) fn as_test(
-    programs: &[test::TestProgram],
+    programs: &[TestProgram],
     environment: &[(&str, String)],
     tally: &mut Tally,
 ) -> anyhow::Result<()> {
@@ -78,7 +84,7 @@ pub(crate) fn as_test(
     test_runs::stream(&mut command, SOAK, tally)
 }
 
-fn program(programs: &[test::TestProgram]) -> anyhow::Result<&test::TestProgram> {
+fn program(programs: &[TestProgram]) -> anyhow::Result<&TestProgram> {
     let program = programs.iter().find(|program| program.multi_node && program.name.contains(SOAK));
     program.context("cargo has not built the program")
 }

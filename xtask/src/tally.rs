@@ -1,11 +1,12 @@
 //! Counts and sums up the results of checks and tests.
 
+use crate::suites::Item;
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
-/// How many of the slowest parts, and of the slowest tests, are listed.
+/// How many of the slowest parts are listed.
 const MAX_LISTED: usize = 20;
 
 /// Results so far.
@@ -21,9 +22,8 @@ pub(crate) struct Tally {
     pub(crate) causes: Vec<String>,
     /// Duration and name of each part.
     times: Vec<(Duration, String)>,
-    /// Duration and name of each multi-node test. Other tests run side by side in their programs,
-    /// so that only a program's duration is known.
-    pub(crate) tests: Vec<(Duration, String)>,
+    /// What each test has cost in this run.
+    pub(crate) costs: BTreeMap<Item, Duration>,
 }
 
 impl Tally {
@@ -40,7 +40,7 @@ impl Tally {
         self.failures.extend(other.failures);
         self.causes.extend(other.causes);
         self.times.extend(other.times);
-        self.tests.extend(other.tests);
+        self.costs.extend(other.costs);
     }
 
     /// Counts a check, which passes if it found no fault.
@@ -76,19 +76,6 @@ impl Tally {
     pub(crate) fn longest(&self, all: Duration) -> String {
         format!("seconds: {} in total; slowest: {}", all.as_secs(), slowest(&self.times))
     }
-
-    /// Returns a line for each multi-node test, with its seconds and its name.
-    pub(crate) fn times_of_tests(&self) -> String {
-        let line =
-            |(time, test): &(Duration, String)| format!("{:.1} {test}\n", time.as_secs_f32());
-        self.tests.iter().map(line).collect()
-    }
-
-    /// Returns the slowest multi-node tests, in seconds. `None` if none has run.
-    pub(crate) fn slowest_tests(&self) -> Option<String> {
-        let tests = (!self.tests.is_empty()).then(|| slowest(&self.tests))?;
-        Some(format!("seconds of the slowest multi-node tests: {tests}"))
-    }
 }
 
 fn slowest(times: &[(Duration, String)]) -> String {
@@ -107,13 +94,9 @@ mod tests {
     fn the_parts_that_took_longest_are_named_first() {
         let times = [(3, "a"), (20, "b"), (1, "c")];
         let times = times.map(|(time, what)| (Duration::from_secs(time), what.to_owned()));
-        let mut tally = Tally { times: times.clone().into(), ..Tally::default() };
+        let tally = Tally { times: times.into(), ..Tally::default() };
         let line = tally.longest(Duration::from_secs(21));
         assert_eq!(line, "seconds: 21 in total; slowest: b 20, a 3, c 1");
-        assert_eq!(tally.slowest_tests(), None);
-        tally.tests.extend(times);
-        let line = "seconds of the slowest multi-node tests: b 20, a 3, c 1";
-        assert_eq!(tally.slowest_tests().as_deref(), Some(line));
     }
 
     #[test]

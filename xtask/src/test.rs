@@ -1,72 +1,40 @@
-//! Builds and runs the selected checks and tests, and prints the totals.
+//! Runs the selected checks and tests, and prints the totals.
 
 use crate::{
     cargo::{self, Incremental},
     checks, earlier, examples, machine,
     needs::{self, Selection},
-    object, packages, process, real_time, setup, simulate, soak,
-    suites::{self, Suite},
+    object, process, real_time, setup, soak,
+    suites::{Item, Suite, Suites},
     tally::Tally,
-    test_runs::{self, Runner},
+    test_programs::{Build, MULTI_NODE, Scope, TestProgram},
+    test_runs::{self, Runner, TestRun},
     workspace,
 };
-use anyhow::{Context as _, bail, ensure};
+use anyhow::ensure;
 use std::{
+    collections::BTreeSet,
     env, fs,
-    io::{self, BufRead as _, BufReader},
     num::NonZeroU32,
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
+    path::PathBuf,
+    process::Command,
     thread,
     time::{Instant, SystemTime},
 };
 
-/// Crate of the multi-node tests.
-const MULTI_NODE: &str = "shoal-tests";
-/// Cargo's arguments for those tests with their programs, and for everything.
-const CLUSTERS: &[&str] =
-    &["build", "--package", MULTI_NODE, "--package=shoal", "--test=*", "--bin=shoal"];
-const ALL: &[&str] = &["build", "--workspace", "--bins", "--tests", "--examples"];
-/// The crates that search for faults at random. They take the most CPU time to build and run, so
-/// they belong to `--slow`, whose cluster tests leave that time unused.
-const SEARCHES: [&str; 3] = ["tests/fuzz", "tests/raft", "tests/simulator"];
-const WITHOUT_SEARCHES: &[&str] = &[
-    "--exclude=shoal-fuzz",
-    "--exclude=shoal-raft-tests",
-    "--exclude=shoal-simulator",
-    "--exclude=shoal-*-in-simulation",
-    "--exclude=shoal-*-with-bugs",
-];
-const NO_PANIC: &str = "the thread does not panic";
 /// If this variable is set, a test fails without the program that it needs, if this command
 /// should have provided the program.
 const REQUIRE_ALL: &str = "SHOAL_REQUIRE_ALL";
 /// Program of an earlier version, for the tests of upgrades.
 const EARLIER: &str = "SHOAL_EARLIER";
-/// Program that the nodes of clusters run, if it is not that of this build.
+/// Program that the nodes of clusters run.
 pub(crate) const PROGRAM: &str = "SHOAL_PROGRAM";
 /// Default seed of randomised tests. It is fixed, so that a new failure is caused by a change and
 /// not by chance.
 const SEED: u64 = 7_290_341;
 
 /// Environment variables of test programs.
-type Environment = Vec<(&'static str, String)>;
-
-/// A test program that cargo built.
-pub(crate) struct TestProgram {
-    pub(crate) name: String,
-    pub(crate) executable: PathBuf,
-    /// Package directory. Tests expect it as their working directory.
-    pub(crate) directory: PathBuf,
-    /// Whether its tests share a cluster.
-    pub(crate) multi_node: bool,
-}
-
-impl TestProgram {
-    fn is_search(&self) -> bool {
-        SEARCHES.iter().any(|directory| self.name.starts_with(directory))
-    }
-}
+pub(crate) type Environment = Vec<(&'static str, String)>;
 
 /// What a run includes.
 #[derive(clap::Args)]
@@ -84,18 +52,18 @@ pub(crate) struct Options {
     #[arg(long, value_name = "TIMES", num_args = 0..=1, default_missing_value = "1")]
     clusters: Option<NonZeroU32>,
     /// Let the nodes of clusters run this program, such as a release build
-    #[arg(long, value_name = "FILE", value_parser = existing_file)]
+    #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
     program: Option<PathBuf>,
     /// Run randomised tests with a new seed, which the run prints
     #[arg(long)]
     fresh: bool,
-    /// Run the long cluster tests, simulations, fuzz inputs, a short soak, and the checks of dependencies and eBPF objects
+    /// Run the lints, the simulations and the other cluster tests instead
     #[arg(long, conflicts_with_all = ["filter", "package", "clusters", "long"])]
     slow: bool,
     /// Check the claims about real time, one test at a time. Run nothing else meanwhile
     #[arg(long, conflicts_with_all = ["slow", "package", "clusters"])]
     timing: bool,
-    /// Run the quick and the slow tests, with further seeds, rounds and sizes
+    /// Run all suites with further seeds, the longest scenarios, a short soak test and an eBPF rebuild
     #[arg(long)]
     long: bool,
     /// Also test upgrades, from the last release or from this commit or program
@@ -108,210 +76,196 @@ pub(crate) struct Options {
     earlier: Option<String>,
 }
 
-/// Returns an absolute path, as tests run in other directories.
-fn existing_file(given: &str) -> io::Result<PathBuf> {
-    fs::canonicalize(given)
+impl Options {
+    /// Whether whole suites run, with their checks.
+    fn is_whole(&self) -> bool {
+        self.filter.is_none() && self.package.is_none() && self.clusters.is_none() && !self.timing
+    }
+
+    fn suites(&self) -> &'static [Suite] {
+        if self.long {
+            &Suite::ALL
+        } else if self.slow {
+            &[Suite::Slow, Suite::Alone]
+        } else {
+            &[Suite::Quick]
+        }
+    }
+
+    fn build(&self) -> Build {
+        let is_editing = !self.is_whole() && !self.timing;
+        Build {
+            incremental: if is_editing { Incremental::Always } else { Incremental::IfBegun },
+            // In CI `--slow` follows, and would compile the tests again.
+            runs_clippy: is_editing || self.slow || self.long || machine::is_ci(),
+            optimises_simulations: self.long,
+        }
+    }
 }
 
-/// Runs the selected tests. Without a selection, runs the quick tests and checks.
+/// Runs the selected tests. Without a selection, runs the quick suite.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let Options { filter, package, lib: _, clusters, program, fresh, slow, timing, long, earlier } =
-        options;
-    let is_whole = filter.is_none() && package.is_none() && clusters.is_none();
-    let mut tally = Tally::default();
     let began = Instant::now();
+    let mut suites = Suites::read()?;
     machine::announce_skips();
-    let installs_all = is_whole && packages::can_install();
-    setup::run(if installs_all { setup::Purpose::Tests } else { setup::Purpose::Build })?;
-    tally.took(began, "setup");
-    object::provide()?;
-    let start = Instant::now();
-    let (programs, mut environment) = if is_whole {
-        prepare_all()?
+    let mut tally = if options.is_whole() {
+        run_suites(options, &suites)?
     } else {
-        tally.skipped.push("format, lints, dependencies: only some tests are selected".to_owned());
-        prepare_some(options)?
+        run_selection(options, &suites)?
     };
+    for (item, cost) in &tally.costs {
+        suites.record(item.clone(), *cost);
+    }
+    fs::write(workspace::target().join("suites.txt"), suites.to_string())?;
+    report(&mut tally, began)
+}
+
+fn run_suites(options: &Options, suites: &Suites) -> anyhow::Result<Tally> {
+    let mut tally = Tally::default();
+    let start = Instant::now();
+    let mut environment = Selection::of_items(suites.items(options.suites())).provide()?;
+    object::provide()?;
+    environment.extend(settings(options)?);
+    tally.took(start, "setup");
+
+    let start = Instant::now();
+    let scope = if options.slow { Scope::Clusters } else { Scope::Quick };
+    let programs = options.build().run(scope)?.programs;
     tally.took(start, "building");
-    let skips = env::temp_dir().join(format!("shoal-skips-{}", std::process::id()));
-    environment.extend([
-        ("SHOAL_SKIPS", skips.display().to_string()),
-        ("RUST_BACKTRACE", env::var("RUST_BACKTRACE").unwrap_or_else(|_| "1".to_owned())),
-    ]);
-    if let Ok(value) = env::var(REQUIRE_ALL) {
-        environment.push((REQUIRE_ALL, value));
-    }
-    let program = program.clone().unwrap_or_else(|| workspace::target().join("debug/shoal"));
-    environment.push((PROGRAM, program.display().to_string()));
-    if let Some(given) = earlier {
-        let start = Instant::now();
-        environment.push((EARLIER, earlier::program(given)?.display().to_string()));
-        tally.took(start, "the earlier program");
-    }
-    environment.extend(seeds(*fresh)?);
-    environment.push(("SHOAL_LONG", u8::from(*long).to_string()));
-    environment.push(("SHOAL_TIMING", u8::from(*timing).to_string()));
-    let is_selected = |test: &str| filter.as_ref().is_none_or(|filter| test.contains(filter));
-    if *timing {
-        let programs = build_all(*long)?.programs;
-        let claims = real_time::Claims::find(&programs)?;
-        let runs = test_runs::plan(&programs, |program, test| {
-            is_selected(test) && claims.has(program, test)
-        })?;
-        Runner::new(&environment).one_at_a_time(runs, &mut tally)?;
-    } else if is_whole {
-        if !*slow {
-            run_quick(&programs, *long, &environment, &mut tally)?;
-        }
-        if *slow || *long {
-            run_slow(&programs, *long, &environment, &mut tally)?;
-        }
-    } else {
-        for _ in 0..clusters.map_or(1, NonZeroU32::get) {
-            let runner = Runner::new(&environment);
-            let is_alone = |test: &str| suites::of(test) == Suite::Alone;
-            let runs = test_runs::plan(&programs, |_, test| is_selected(test) && !is_alone(test))?;
-            runner.side_by_side(runs, &mut tally)?;
-            let runs = test_runs::plan(&programs, |_, test| is_selected(test) && is_alone(test))?;
-            runner.one_at_a_time(runs, &mut tally)?;
-        }
-    }
-    let skipped = tally.count_skips(&fs::read_to_string(&skips).unwrap_or_default());
-    // The file belongs to root if tests ran through sudo, and the directory has the sticky bit. So
-    // removing it is best effort.
-    fs::remove_file(&skips).ok();
-    println!();
-    for line in &tally.skipped {
-        println!("not run: {line}");
-    }
-    if let Some(tests) = tally.slowest_tests() {
-        println!("{tests}");
-        fs::write(workspace::target().join("test-times.txt"), tally.times_of_tests())?;
-    }
-    println!("{}", tally.longest(began.elapsed()));
-    for line in &tally.causes {
-        println!("panicked at {line}");
-    }
-    for line in &tally.failures {
-        println!("FAILED: {line}");
-    }
-    println!("{skipped} skipped");
-    println!("{} passed, {} failed", tally.passed, tally.failed);
-    ensure!(tally.failed == 0, "{} failed", tally.failed);
-    ensure!(tally.passed > 0, "no test was selected that can run here");
-    Ok(())
-}
 
-/// Builds the multi-node tests, and gets what all tests need meanwhile.
-fn prepare_all() -> anyhow::Result<(Vec<TestProgram>, Environment)> {
-    thread::scope(|scope| {
-        let provided = scope.spawn(|| Selection::All.provide());
-        let built = build(CLUSTERS, Incremental::IfBegun, false);
-        Ok((built?.programs, provided.join().expect(NO_PANIC)?))
-    })
-}
-
-/// Runs the short multi-node tests, which mostly wait. The other tests are built, and the sources are
-/// checked, with the CPU time that is left.
-fn run_quick(
-    multi_node: &[TestProgram],
-    long: bool,
-    environment: &Environment,
-    tally: &mut Tally,
-) -> anyhow::Result<()> {
-    let runner = Runner::new(environment);
-    let short = test_runs::plan(multi_node, |_, test| suites::of(test) == Suite::Quick)?;
-    tally.check(suites::faults(multi_node)?);
-    thread::scope(|scope| {
-        let start = Instant::now();
-        let clusters = scope.spawn(|| {
-            let mut tally = Tally::default();
-            runner.side_by_side(short, &mut tally).map(|()| tally)
-        });
-        let args = [ALL, WITHOUT_SEARCHES].concat();
-        let built = scope.spawn(move || in_background(|| build(&args, Incremental::IfBegun, long)));
-        let Built { mut programs, warnings } = built.join().expect(NO_PANIC)?;
-        tally.took(start, "building the other tests");
-        let checked = scope.spawn(|| check_in_background(checks::quick));
-        tally_lints(warnings, tally);
-        programs.retain(|program| !program.multi_node);
-        runner.side_by_side(test_runs::plan(&programs, |_, _| true)?, tally)?;
+    let runner = Runner::new(&environment);
+    if !options.slow {
+        tally.check(table_faults(suites, &[Suite::Quick], &programs));
+        tally.merge(runner.side_by_side(plan(&programs, suites, &[Suite::Quick])));
         if examples::are_in(&programs)? {
             const WHAT: &str = "examples in the documentation";
             heading(WHAT);
             let args = ["test", "--quiet", "--workspace", "--doc"];
-            test_runs::stream(&mut cargo::shared(&args, Incremental::IfBegun), WHAT, tally)?;
+            test_runs::stream(&mut cargo::shared(&args, Incremental::IfBegun), WHAT, &mut tally)?;
         }
-        tally.merge(checked.join().expect(NO_PANIC)?);
-        tally.merge(clusters.join().expect(NO_PANIC)?);
-        Ok(())
-    })
-}
-
-/// Runs the long multi-node tests beside the searches and the slow checks, and then what needs the
-/// machine to itself.
-fn run_slow(
-    multi_node: &[TestProgram],
-    long: bool,
-    environment: &Environment,
-    tally: &mut Tally,
-) -> anyhow::Result<()> {
-    let runner = Runner::new(environment);
-    let plan = |suite: Suite| test_runs::plan(multi_node, |_, test| suites::of(test) == suite);
-    let search = || -> anyhow::Result<Tally> {
-        let mut tally = Tally::default();
-        let built = thread::scope(|scope| {
-            scope.spawn(|| in_background(|| build_all(long))).join().expect(NO_PANIC)
+    }
+    if options.slow || options.long {
+        let clusters = Vec::from_iter(programs.into_iter().filter(|program| program.multi_node));
+        let selected: &[Suite] =
+            if options.long { &[Suite::Slow, Suite::Long] } else { &[Suite::Slow] };
+        thread::scope(|scope| -> anyhow::Result<()> {
+            let background = scope.spawn(|| lint_and_search(options, suites, selected, &runner));
+            tally.merge(runner.side_by_side(plan(&clusters, suites, selected)));
+            tally.merge(background.join().expect("the thread does not panic")?);
+            Ok(())
         })?;
-        tally_lints(built.warnings, &mut tally);
-        tally.check(needs::stale_entries(&built.programs)?);
-        tally.check(real_time::Claims::find(&built.programs)?.without_test);
-        let runs = test_runs::plan(&built.programs, |program, _| program.is_search())?;
-        runner.side_by_side(runs, &mut tally)?;
-        Ok(tally)
-    };
-    thread::scope(|scope| -> anyhow::Result<()> {
-        let checked = scope.spawn(|| check_in_background(checks::slow));
-        let searched = scope.spawn(search);
-        runner.side_by_side(plan(Suite::Slow)?, tally)?;
-        tally.merge(checked.join().expect(NO_PANIC)?);
-        tally.merge(searched.join().expect(NO_PANIC)?);
-        Ok(())
-    })?;
-    runner.one_at_a_time(plan(Suite::Alone)?, tally)?;
-    soak::as_test(multi_node, environment, tally)
-}
-
-fn check_in_background(checks: fn(&mut Tally) -> anyhow::Result<()>) -> anyhow::Result<Tally> {
-    let mut tally = Tally::default();
-    in_background(|| checks(&mut tally))?;
+        tally.merge(runner.one_at_a_time(&plan(&clusters, suites, &[Suite::Alone])));
+        if options.long {
+            soak::as_test(&clusters, &environment, &mut tally)?;
+            checks::ebpf_objects(&mut tally)?;
+        }
+    }
     Ok(tally)
 }
 
-/// Gives the calling thread the lowest priority for good, which the programs that it starts inherit.
-fn in_background<T>(work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+/// Runs the lints and the programs without a cluster, in the CPU time that the cluster tests leave.
+fn lint_and_search(
+    options: &Options,
+    suites: &Suites,
+    selected: &[Suite],
+    runner: &Runner,
+) -> anyhow::Result<Tally> {
+    // The threads and programs that this thread starts inherit its priority.
     let thread = fs::read_link("/proc/thread-self")?;
     process::output(Command::new("renice").args(["19", "-p"]).args(thread.file_name()))?;
-    work()
+
+    let mut tally = Tally::default();
+    let start = Instant::now();
+    let mut built = options.build().run(Scope::All)?;
+    tally.took(start, "building the simulations");
+    checks::lints(built.warnings, &mut tally)?;
+    tally.check(table_faults(suites, &Suite::ALL, &built.programs));
+    tally.check(needs::stale_entries(&built.programs));
+    tally.check(real_time::Claims::find(&built.programs)?.without_test);
+    built.programs.retain(|program| !program.multi_node);
+    tally.merge(runner.side_by_side(plan(&built.programs, suites, selected)));
+    Ok(tally)
 }
 
-/// Builds the selected tests and gets what they need, and nothing else.
-fn prepare_some(options: &Options) -> anyhow::Result<(Vec<TestProgram>, Environment)> {
-    let build = |args: &[&str]| build(args, Incremental::Always, options.long);
-    let programs = if options.clusters.is_some() {
-        build(CLUSTERS)?
-    } else if let Some(package) = &options.package {
-        if package == MULTI_NODE {
-            build(CLUSTERS)?;
-        }
-        let targets = if options.lib { "--lib" } else { "--tests" };
-        build(&["test", "--no-run", "--package", package, targets])?
-    } else {
-        build(ALL)?
+fn plan(programs: &[TestProgram], suites: &Suites, selected: &[Suite]) -> Vec<TestRun> {
+    test_runs::plan(programs, suites, |program, test| {
+        selected.contains(&suites.of(&program.item(test)))
+    })
+}
+
+/// Checks the budgets and the lines of the table. `programs` have all tests of the `built` suites.
+fn table_faults(suites: &Suites, built: &[Suite], programs: &[TestProgram]) -> Vec<String> {
+    let existing: BTreeSet<Item> = programs.iter().flat_map(TestProgram::items).collect();
+    let mut faults = suites.exceeded_budgets();
+    faults.extend(suites.unrecorded(&existing));
+    faults.extend(suites.stale(built, &existing));
+    faults
+}
+
+/// Builds and runs some tests of any suite, and gets only what those need.
+fn run_selection(options: &Options, suites: &Suites) -> anyhow::Result<Tally> {
+    let mut tally = Tally::default();
+    setup::run(setup::Purpose::Build)?;
+    object::provide()?;
+
+    let start = Instant::now();
+    if options.package.as_deref() == Some(MULTI_NODE) {
+        options.build().run(Scope::Clusters)?;
     }
-    .programs;
-    let environment = Selection::of(&programs, options.filter.as_deref())?.provide()?;
-    Ok((programs, environment))
+    let scope = match &options.package {
+        Some(name) if options.lib => Scope::Library(name),
+        Some(name) => Scope::Crate(name),
+        None if options.clusters.is_some() => Scope::Clusters,
+        None => Scope::All,
+    };
+    let programs = options.build().run(scope)?.programs;
+    tally.took(start, "building");
+
+    let claims = options.timing.then(|| real_time::Claims::find(&programs)).transpose()?;
+    let is_selected = |program: &TestProgram, test: &str| {
+        options.filter.as_ref().is_none_or(|filter| test.contains(filter))
+            && claims.as_ref().is_none_or(|claims| claims.has(program, test))
+    };
+    let mut environment = Selection::of(&programs, is_selected).provide()?;
+    environment.extend(settings(options)?);
+
+    let plan = |alone: bool| {
+        test_runs::plan(&programs, suites, |program, test| {
+            let is_alone = options.timing || suites.of(&program.item(test)) == Suite::Alone;
+            is_selected(program, test) && is_alone == alone
+        })
+    };
+    for _ in 0..options.clusters.map_or(1, NonZeroU32::get) {
+        let runner = Runner::new(&environment);
+        tally.merge(runner.side_by_side(plan(false)));
+        tally.merge(runner.one_at_a_time(&plan(true)));
+    }
+    Ok(tally)
+}
+
+/// The file in which `xtask/runner` and the tests report what they have skipped.
+fn skips_file() -> PathBuf {
+    env::temp_dir().join(format!("shoal-skips-{}", std::process::id()))
+}
+
+/// Returns the variables that pass the options on to the tests.
+fn settings(options: &Options) -> anyhow::Result<Environment> {
+    let built = workspace::target().join("debug/shoal");
+    let mut environment = vec![
+        (PROGRAM, options.program.as_ref().unwrap_or(&built).display().to_string()),
+        ("SHOAL_SKIPS", skips_file().display().to_string()),
+        ("SHOAL_LONG", u8::from(options.long).to_string()),
+        ("SHOAL_TIMING", u8::from(options.timing).to_string()),
+        ("RUST_BACKTRACE", env::var("RUST_BACKTRACE").unwrap_or_else(|_| "1".to_owned())),
+    ];
+    if let Ok(value) = env::var(REQUIRE_ALL) {
+        environment.push((REQUIRE_ALL, value));
+    }
+    if let Some(given) = &options.earlier {
+        environment.push((EARLIER, earlier::program(given)?.display().to_string()));
+    }
+    environment.extend(seeds(options.fresh)?);
+    Ok(environment)
 }
 
 /// Environment variables with the seeds of the property tests and of the simulator. `SHOAL_SEED`
@@ -330,122 +284,30 @@ fn seeds(fresh: bool) -> anyhow::Result<Environment> {
     Ok(vec![("PROPTEST_RNG_SEED", seed.clone()), ("SHOAL_SEED", seed)])
 }
 
+fn report(tally: &mut Tally, began: Instant) -> anyhow::Result<()> {
+    let skips = skips_file();
+    let skipped = tally.count_skips(&fs::read_to_string(&skips).unwrap_or_default());
+    // The file belongs to root if tests ran through sudo, and the directory has the sticky bit. So
+    // removing it is best effort.
+    fs::remove_file(&skips).ok();
+    println!();
+    for line in &tally.skipped {
+        println!("not run: {line}");
+    }
+    println!("{}", tally.longest(began.elapsed()));
+    for line in &tally.causes {
+        println!("panicked at {line}");
+    }
+    for line in &tally.failures {
+        println!("FAILED: {line}");
+    }
+    println!("{skipped} skipped");
+    println!("{} passed, {} failed", tally.passed, tally.failed);
+    ensure!(tally.failed == 0, "{} failed", tally.failed);
+    ensure!(tally.passed > 0, "no test was selected that can run here");
+    Ok(())
+}
+
 pub(crate) fn heading(what: &str) {
     println!("\n── {what}");
-}
-
-/// Result of a build.
-pub(crate) struct Built {
-    pub(crate) programs: Vec<TestProgram>,
-    /// Number of compiler and clippy warnings, which were already printed.
-    warnings: u64,
-}
-
-/// Builds all programs and tests.
-pub(crate) fn build_all(long: bool) -> anyhow::Result<Built> {
-    build(ALL, Incremental::IfBegun, long)
-}
-
-/// Builds the program and the multi-node tests.
-pub(crate) fn build_clusters() -> anyhow::Result<Vec<TestProgram>> {
-    Ok(build(CLUSTERS, Incremental::IfBegun, false)?.programs)
-}
-
-/// Runs a cargo command that builds test programs.
-fn build(args: &[&str], incremental: Incremental, long: bool) -> anyhow::Result<Built> {
-    heading("building, with lints");
-    let mut cargo = cargo::shared(args, incremental);
-    if long {
-        cargo.args(simulate::optimised());
-    }
-    cargo.args(["--message-format", "json"]).stdout(Stdio::piped());
-    let mut child = cargo.spawn().context("cannot start cargo")?;
-    let mut built = Built { programs: Vec::new(), warnings: 0 };
-    for line in BufReader::new(child.stdout.take().expect("it is piped")).lines() {
-        let message: serde_json::Value = serde_json::from_str(&line?)?;
-        built.programs.extend(test_program(&message));
-        if let Some(diagnostic) = diagnostic(&message) {
-            eprint!("{}", diagnostic.rendered);
-            built.warnings += u64::from(diagnostic.is_warning);
-        }
-    }
-    let status = child.wait()?;
-    if !status.success() {
-        bail!("the tests cannot be built ({status})");
-    }
-    Ok(built)
-}
-
-/// Counts the lints as one check. It fails on any warning.
-fn tally_lints(warnings: u64, tally: &mut Tally) {
-    if warnings == 0 {
-        tally.passed += 1;
-    } else {
-        tally.check(vec![format!("lints ({warnings} warnings, shown above)")]);
-    }
-    tally.skipped.push(
-        "lints of the eBPF programs: the toolchains that can build them come without clippy"
-            .to_owned(),
-    );
-}
-
-/// A compiler message.
-struct Diagnostic<'a> {
-    rendered: &'a str,
-    is_warning: bool,
-}
-
-fn diagnostic(message: &serde_json::Value) -> Option<Diagnostic<'_>> {
-    let text = |pointer| message.pointer(pointer).and_then(serde_json::Value::as_str);
-    if text("/reason")? != "compiler-message" {
-        return None;
-    }
-    let is_warning = text("/message/level")? == "warning";
-    Some(Diagnostic { rendered: text("/message/rendered")?, is_warning })
-}
-
-/// Returns the test program that a cargo message announces, if any.
-fn test_program(message: &serde_json::Value) -> Option<TestProgram> {
-    let text = |pointer| message.pointer(pointer).and_then(serde_json::Value::as_str);
-    if message.pointer("/profile/test")? != true {
-        return None;
-    }
-    let executable = PathBuf::from(text("/executable")?);
-    let directory = Path::new(text("/manifest_path")?).parent()?.to_owned();
-    let (target, kind) = (text("/target/name")?, text("/target/kind/0")?);
-    let multi_node = kind == "test" && text("/package_id")?.contains(MULTI_NODE);
-    let short =
-        directory.strip_prefix(workspace::root()).unwrap_or(&directory).display().to_string();
-    Some(TestProgram {
-        name: format!("{short}: {target} ({kind})"),
-        executable,
-        directory,
-        multi_node,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_the_compiler_says_is_shown_and_its_warnings_are_counted() {
-        let counted = |reason: &str, level: &str| {
-            let diagnostic_json = serde_json::json!({"level": level, "rendered": "said\n"});
-            let message = serde_json::json!({"reason": reason, "message": diagnostic_json});
-            diagnostic(&message).map(|d| (d.rendered.to_owned(), d.is_warning))
-        };
-        assert_eq!(counted("compiler-message", "warning"), Some(("said\n".to_owned(), true)));
-        assert_eq!(counted("compiler-message", "error"), Some(("said\n".to_owned(), false)));
-        assert_eq!(counted("compiler-artifact", "warning"), None);
-    }
-
-    #[test]
-    fn an_ordinary_program_is_not_taken_for_a_test() {
-        let message = serde_json::json!({
-            "profile": {"test": false}, "executable": "/t/shoal", "manifest_path": "/c/Cargo.toml",
-            "target": {"name": "shoal", "kind": ["bin"]}, "package_id": "path+file:///c#shoal"
-        });
-        assert!(test_program(&message).is_none());
-    }
 }

@@ -1,173 +1,151 @@
-//! Runs the test programs. Several run at a time, since most of their tests wait more than they
-//! compute.
+//! Runs the test programs. libtest-mimic schedules the runs, and prints a line for each.
 
 use crate::{
     capture::{Captured, MAX_SILENCE, capture},
     machine,
     outcome::Outcome,
-    process,
     progress::Progress,
-    schedule::{self, Kind, Slots},
-    suites,
+    shared_clusters,
+    suites::Suites,
     tally::Tally,
-    test::{TestProgram, heading},
+    test::{Environment, heading},
+    test_programs::TestProgram,
 };
+use libtest_mimic::{Arguments, Trial};
 use std::{
     cmp::Reverse,
     collections::BTreeSet,
-    path::Path,
     process::{Command, ExitStatus},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
     thread,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
-/// One run of a test program.
-pub(crate) struct TestRun<'a> {
+const MAX_RUNS_AT_A_TIME: usize = 6;
+/// Programs whose tests mostly wait. They get more threads than there are cores.
+const WAITING: [&str; 7] =
+    ["acme", "commands", "over_grpc", "overlay", "packets", "proxy", "runtime"];
+
+/// One process of a test program.
+pub(crate) struct TestRun {
     name: String,
-    kind: Kind,
-    program: &'a TestProgram,
+    program: TestProgram,
     tests: Vec<String>,
-    /// Whether these are all tests of the program.
-    is_whole: bool,
+    cost: Duration,
 }
 
 /// Divides the selected tests into runs, in the order in which they should start.
 pub(crate) fn plan(
     programs: &[TestProgram],
+    suites: &Suites,
     is_selected: impl Fn(&TestProgram, &str) -> bool,
-) -> anyhow::Result<Vec<TestRun<'_>>> {
-    let mut with_clusters = Vec::new();
-    let mut others = Vec::new();
+) -> Vec<TestRun> {
+    let mut runs = Vec::new();
     for program in programs {
-        let mut tests = list(program, None)?;
-        let listed = tests.len();
+        let cost = |tests: &[String]| -> Duration {
+            let items = BTreeSet::from_iter(tests.iter().map(|test| program.item(test)));
+            items.iter().filter_map(|item| suites.cost(item)).sum()
+        };
+        let mut add = |name: String, tests: Vec<String>| {
+            runs.push(TestRun { name, program: program.clone(), cost: cost(&tests), tests });
+        };
+        let mut tests = program.tests.clone();
         tests.retain(|test| is_selected(program, test));
         if program.multi_node {
-            with_clusters.push(runs_with_clusters(program, &tests));
+            for (index, group) in shared_clusters::group(tests, cost).into_iter().enumerate() {
+                add(format!("{}, part {}", program.name, index + 1), group);
+            }
         } else if !tests.is_empty() {
-            let name = program.name.clone();
-            let kind = schedule::kind(&name);
-            let is_whole = tests.len() == listed;
-            others.push(TestRun { name, kind, program, tests, is_whole });
+            add(program.name.clone(), tests);
         }
     }
-    // A program with few tests is one short run, which is best for the end.
-    with_clusters.sort_by_key(|runs| Reverse(runs.len()));
-    others.sort_by_key(|run| schedule::rank(&run.name));
-    Ok(with_clusters.into_iter().flatten().chain(others).collect())
+    // Clusters go first, so that they compete with few programs that compute on all cores.
+    runs.sort_by_key(|run| (!run.program.multi_node, Reverse(run.cost)));
+    runs
 }
 
-/// Returns the tests of a program whose names contain `filter`.
-pub(crate) fn list(program: &TestProgram, filter: Option<&str>) -> anyhow::Result<Vec<String>> {
-    let mut command = Command::new(&program.executable);
-    let listed = process::output(command.args(["--list", "--format", "terse"]).args(filter))?;
-    Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+/// Starts runs and counts their results.
+#[derive(Clone)]
+pub(crate) struct Runner {
+    environment: Environment,
+    progress: Arc<Mutex<Progress>>,
 }
 
-/// Divides the tests of a program whose tests share a cluster.
-fn runs_with_clusters<'a>(program: &'a TestProgram, tests: &[String]) -> Vec<TestRun<'a>> {
-    let tests = tests.iter().map(String::as_str);
-    let parts = schedule::divide(tests, schedule::parts(), suites::seconds).into_iter();
-    parts
-        .filter(|tests| !tests.is_empty())
-        .enumerate()
-        .map(|(index, tests)| TestRun {
-            name: format!("{}, part {}", program.name, index + 1),
-            kind: Kind::WithCluster,
-            program,
-            tests: tests.into_iter().map(str::to_owned).collect(),
-            is_whole: false,
-        })
-        .collect()
-}
-
-/// Starts runs and counts their results. Calls from several threads share one limit on the load.
-pub(crate) struct Runner<'a> {
-    environment: &'a [(&'a str, String)],
-    progress: Mutex<Progress>,
-    slots: Slots,
-}
-
-impl<'a> Runner<'a> {
-    pub(crate) fn new(environment: &'a [(&'a str, String)]) -> Self {
-        Self { environment, progress: Mutex::default(), slots: Slots::default() }
+impl Runner {
+    pub(crate) fn new(environment: &Environment) -> Self {
+        Self { environment: environment.clone(), progress: Arc::default() }
     }
 
-    /// Each thread takes the first run that is left of its kind.
-    pub(crate) fn side_by_side(
-        &self,
-        runs: Vec<TestRun<'_>>,
-        tally: &mut Tally,
-    ) -> anyhow::Result<()> {
-        self.announce(&runs);
-        let mut workers = schedule::threads();
-        workers.retain(|kind| runs.iter().any(|run| run.kind == *kind));
-        let waiting = Mutex::new(runs);
-        let next = |kind: Kind| {
-            let mut waiting = lock(&waiting);
-            let next = waiting.iter().position(|run| run.kind == kind)?;
-            Some(waiting.remove(next))
-        };
-        let work = &|kind: Kind| -> anyhow::Result<Tally> {
-            let _slot = (kind != Kind::Simulation).then(|| self.slots.take());
-            let mut tally = Tally::default();
-            while let Some(run) = next(kind) {
-                self.run(&run, schedule::test_threads(&run.name), &mut tally)?;
-            }
-            Ok(tally)
-        };
-        thread::scope(|scope| {
-            let workers = workers.into_iter().map(|kind| scope.spawn(move || work(kind)));
-            for worker in workers.collect::<Vec<_>>() {
-                tally.merge(worker.join().expect("it does not panic")?);
-            }
-            Ok(())
-        })
+    /// Starts one run more than there are cores, which uses the time in which the others wait.
+    pub(crate) fn side_by_side(&self, runs: Vec<TestRun>) -> Tally {
+        self.run_all(runs, (cores() + 1).min(MAX_RUNS_AT_A_TIME))
     }
 
-    /// Gives each test the whole machine.
-    pub(crate) fn one_at_a_time(
-        &self,
-        runs: Vec<TestRun<'_>>,
-        tally: &mut Tally,
-    ) -> anyhow::Result<()> {
-        self.announce(&runs);
-        for run in &runs {
-            if run.kind != Kind::WithCluster {
-                self.run(run, Some(1), tally)?;
-                continue;
-            }
-            // Each test gets a new cluster, because nodes adapt their timeouts to the delays that they
-            // have measured during an earlier test's faults.
-            for test in &run.tests {
-                let single = TestRun { name: test.clone(), tests: vec![test.clone()], ..*run };
-                self.run(&single, Some(1), tally)?;
-            }
+    /// Gives each test the whole machine, and a new cluster: nodes adapt their timeouts to the delays
+    /// that they have measured during an earlier test's faults.
+    pub(crate) fn one_at_a_time(&self, runs: &[TestRun]) -> Tally {
+        let mut singles = Vec::new();
+        for run in runs {
+            singles.extend(run.tests.iter().map(|test| TestRun {
+                name: test.clone(),
+                program: run.program.clone(),
+                tests: vec![test.clone()],
+                cost: run.cost,
+            }));
         }
-        Ok(())
+        self.run_all(singles, 1)
     }
 
-    fn announce(&self, runs: &[TestRun<'_>]) {
+    fn run_all(&self, runs: Vec<TestRun>, at_a_time: usize) -> Tally {
+        let mut total = Tally::default();
+        if runs.is_empty() {
+            return total;
+        }
         lock(&self.progress).planned += runs.iter().map(|run| run.tests.len()).sum::<usize>();
+        let (sender, tallies) = mpsc::channel();
+        let trials = Vec::from_iter(runs.into_iter().map(|run| self.trial(run, sender.clone())));
+        let mut unfinished = trials.len();
+        let arguments = Arguments { test_threads: Some(at_a_time), ..Arguments::default() };
+        // The tallies count tests, while the conclusion counts runs.
+        let _conclusion = libtest_mimic::run(&arguments, trials);
+        for tally in tallies.try_iter() {
+            total.merge(tally);
+            unfinished -= 1;
+        }
+        if unfinished > 0 {
+            total.check(vec![format!("{unfinished} test programs could not run: see above")]);
+        }
+        total
     }
 
-    fn run(
-        &self,
-        run: &TestRun<'_>,
-        threads: Option<usize>,
-        tally: &mut Tally,
-    ) -> anyhow::Result<()> {
+    fn trial(&self, run: TestRun, tallies: mpsc::Sender<Tally>) -> Trial {
+        let runner = self.clone();
+        Trial::test(run.name.clone(), move || {
+            let mut tally = Tally::default();
+            runner.run(&run, &mut tally).map_err(|error| format!("{error:#}"))?;
+            let result = match tally.failed {
+                0 => Ok(()),
+                _ => Err(tally.failures.join("\n").into()),
+            };
+            tallies.send(tally)?;
+            result
+        })
+    }
+
+    fn run(&self, run: &TestRun, tally: &mut Tally) -> anyhow::Result<()> {
         println!("started: {}", run.name);
         let start = Instant::now();
-        let mut environment = self.environment.to_vec();
-        environment.extend(threads.map(|count| ("RUST_TEST_THREADS", count.to_string())));
-        let mut command = command(run.program, &environment)?;
-        if !run.is_whole {
+        let mut command = machine::for_tests(&machine::runner(), &self.environment)?;
+        command.current_dir(&run.program.directory).arg(&run.program.executable);
+        if WAITING.contains(&run.program.target.as_str()) {
+            command.arg(format!("--test-threads={}", cores() + 2));
+        }
+        let is_whole = run.tests == run.program.tests;
+        if !is_whole {
             command.arg("--exact").args(&run.tests);
         }
         // The simulations get only the CPU time that the other tests leave.
-        let silence = MAX_SILENCE * if run.kind == Kind::Simulation { 3 } else { 1 };
+        let silence = MAX_SILENCE * if run.program.is_search() { 3 } else { 1 };
         let mut left: BTreeSet<&str> = run.tests.iter().map(String::as_str).collect();
         let mut known_failures = tally.failed;
         let Captured { end, output, tests } = capture(&mut command, &run.name, silence, |test| {
@@ -181,7 +159,11 @@ impl<'a> Runner<'a> {
         })?;
         tally.took(start, &run.name);
         if run.program.multi_node {
-            tally.tests.extend(tests);
+            for (cost, test) in tests.iter().filter(|(_, test)| run.tests.contains(test)) {
+                tally.costs.insert(run.program.item(test), *cost);
+            }
+        } else if is_whole {
+            tally.costs.extend(run.program.items().into_iter().map(|item| (item, start.elapsed())));
         }
         let failed = count(&output, end, &run.name, tally);
         tally.failures.extend(failed.iter().map(|test| format!("{}: {test}", run.program.name)));
@@ -199,17 +181,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn command(program: &TestProgram, environment: &[(&str, String)]) -> anyhow::Result<Command> {
-    let mut command = match schedule::kind(&program.name) {
-        Kind::Simulation => {
-            let mut nice = machine::for_tests(Path::new("nice"), environment)?;
-            nice.args(["-n", "19"]).arg(machine::runner());
-            nice
-        }
-        Kind::WithCluster | Kind::Other => machine::for_tests(&machine::runner(), environment)?,
-    };
-    command.current_dir(&program.directory).arg(&program.executable);
-    Ok(command)
+fn cores() -> usize {
+    thread::available_parallelism().map_or(2, usize::from)
 }
 
 /// Runs tests, shows what they print and counts them.

@@ -10,8 +10,8 @@ use crate::{
     docker, object,
     packages::{self, Lists, Package},
     process, setup,
-    test::{self, TestProgram},
-    test_runs, workspace,
+    test_programs::{Build, Scope, TestProgram},
+    workspace,
 };
 use anyhow::{Context as _, bail};
 use kernel::Kernel;
@@ -201,7 +201,7 @@ impl Root {
     fn tests(&self, filter: Option<&str>) -> anyhow::Result<String> {
         // Builds all tests, like `cargo xtask test`. A part of them would be compiled again with
         // other features.
-        let mut programs = test::build_all(false)?.programs;
+        let mut programs = Build::PLAIN.run(Scope::Quick)?.programs;
         programs.retain(|program| {
             let of_crate = |directory| program.directory == workspace::root().join(directory);
             program.name == WIREGUARD || CRATES.iter().any(of_crate)
@@ -215,7 +215,7 @@ impl Root {
         for program @ TestProgram { name, executable, directory, .. } in &programs {
             let mut selection = filter.unwrap_or_default().to_owned();
             if name == WIREGUARD {
-                let mut tests = test_runs::list(program, filter)?;
+                let mut tests = Vec::from_iter(program.matching(filter));
                 tests.retain(|test| test.starts_with(WIREGUARD_TESTS));
                 if tests.is_empty() {
                     continue;
