@@ -1,5 +1,8 @@
 //! `cargo xtask`: set-up, build, demo, tests, releases and benchmarks.
 
+// A newer compiler may deny these, which must not stop the README's commands.
+#![warn(future_incompatible)]
+
 mod advisories;
 mod architecture;
 mod btf;
