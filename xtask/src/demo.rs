@@ -42,6 +42,14 @@ pub(crate) fn bench(
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.
     let alone = name == "placement";
+    if ["vip", "lb", "overlay", "kernel"].contains(&name) {
+        packages::install(&[
+            packages::Package::new("iperf3", "measures throughput"),
+            packages::Package::new("nftables", "load balancer to compare with"),
+            packages::Package::new("ethtool", "turns off offloads, like an older kernel"),
+            packages::Package::new("wireguard-tools", "sets up the other WireGuards"),
+        ])?;
+    }
     let mut environment = Vec::new();
     match name {
         "placement" => setup::build_program("shoal-tests", "shoal-bench")?,

@@ -40,14 +40,6 @@ pub(crate) fn packages_for(purpose: Purpose) -> Vec<Package> {
             Package::new("tcpdump", "captures what crosses the wire between nodes"),
         ]);
     }
-    if purpose >= Purpose::Bench {
-        wanted.extend([
-            Package::new("iperf3", "measures throughput"),
-            Package::new("nftables", "load balancer to compare with"),
-            Package::new("ethtool", "turns off offloads, like an older kernel"),
-            Package::new("wireguard-tools", "sets up the other WireGuards"),
-        ]);
-    }
     if !packages::has_apt() {
         // Every Debian has these.
         let essential = ["bash", "coreutils", "hostname", "perl", "util-linux"];
