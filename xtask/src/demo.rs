@@ -1,4 +1,4 @@
-//! Runs programs of the `tests/` crate: the demo and the benchmarks.
+//! Runs the demo and the benchmarks.
 
 use crate::{
     cargo, docker, earlier::Earlier, machine, object, packages, process, setup, simulate,
@@ -52,14 +52,14 @@ pub(crate) fn bench(
     }
     let mut environment = Vec::new();
     match name {
-        "placement" => setup::build_program("shoal-tests", "shoal-bench")?,
+        "placement" => setup::build_program("shoal-bench", "shoal-bench")?,
         // The overlay engine is part of the benchmark's program. The daemon is not built, as
         // optimising it takes long.
         "overlay" if part.as_deref() != Some("nat") => {
             setup::run(setup::Purpose::Bench)?;
             object::provide()?;
             setup::other_wireguards()?;
-            setup::build_program("shoal-tests", "shoal-bench")?;
+            setup::build_program("shoal-bench", "shoal-bench")?;
         }
         // With a prebuilt program nothing needs optimising, because these drivers do little work.
         _ => setup::build(setup::Purpose::Bench, prebuilt.is_none())?,

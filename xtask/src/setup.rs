@@ -106,6 +106,9 @@ pub(crate) fn build(purpose: Purpose, release: bool) -> anyhow::Result<()> {
     if purpose > Purpose::Build {
         cargo.args(["--package", "shoal-tests"]);
     }
+    if purpose == Purpose::Bench {
+        cargo.args(["--package", "shoal-bench"]);
+    }
     cargo.args(programs.iter().flat_map(|program| ["--bin", program]));
     process::run(&mut cargo)
 }

@@ -149,7 +149,7 @@ pub(super) fn rows(runs: usize, quick: bool) -> anyhow::Result<Vec<Row>> {
 
 impl Programs {
     fn load() -> anyhow::Result<Programs> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let load = |loader: &mut EbpfLoader<'_>, name: &str| {
             let path = root.join(name);
             loader.load_file(&path).with_context(|| format!("cannot load {}", path.display()))
