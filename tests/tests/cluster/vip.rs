@@ -5,9 +5,11 @@ use crate::{
     overlay::drops,
     upstream::Serving,
 };
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use shoal_tests::{Cluster, Page, RunningTask, in_network_of, nslookup, patiently, wait_for};
+use shoal_tests::{
+    Cluster, Outcome, Page, RunningTask, in_network_of, nslookup, patiently, wait_for,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr, UdpSocket},
@@ -192,4 +194,35 @@ fn a_container_on_two_networks_comes_to_each_from_its_address_there() {
         let task = Page::parse(&page.unwrap()).unwrap().task;
         assert!(probe.container.starts_with(&task), "{task} answered");
     }
+}
+
+/// Docker inside a container puts its own containers behind NAT like this.
+#[test]
+fn a_nested_network_namespace_reaches_a_vip() {
+    const NESTED_REQUEST: &str = r#"
+        echo 1 >/proc/sys/net/ipv4/ip_forward
+        nft 'add table nested
+            add chain nested out { type nat hook postrouting priority 100; }
+            add rule nested out ip saddr 172.30.9.2 masquerade'
+        unshare --net --fork sh -ec '
+            ip link add inner type veth peer name outer netns $0
+            nsenter --target $0 --net sh -ec "ip address add 172.30.9.1/30 dev outer; ip link set outer up"
+            ip address add 172.30.9.2/30 dev inner
+            ip link set inner up
+            ip route add default via 172.30.9.1
+            curl --silent --show-error --noproxy "*" --max-time 120 $1' "$0" "$1""#;
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    scene.network("vip-nested", &[]);
+    scene.begin("vip-nested-web", 1, &["--network", "vip-nested"], &[]);
+    let probe = scene.probe("vip-nested-probe", "vip-nested");
+    let url = format!("http://{}/", cluster.vip("vip-nested-web", "vip-nested").unwrap());
+    let server = wait_for("a response to the container itself", patiently(), || {
+        answers(&cluster, &probe, &url, 1)?.pop().context("there is none")
+    });
+
+    let mut shell = probe.command("sh").unwrap();
+    shell.args(["-ec", NESTED_REQUEST, &probe.pid.to_string(), &url]);
+    let page = Outcome::of(&mut shell).unwrap().ok().unwrap();
+    assert_eq!(Page::parse(&page).unwrap().task, server.unwrap());
 }
