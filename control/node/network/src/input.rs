@@ -61,6 +61,17 @@ impl Input {
         lb_table(&self.balanced(), &self.node, &self.local)
     }
 
+    /// The table that replaces everything in the load balancer, as after a daemon's start.
+    pub(crate) fn whole_lb_table(&self) -> LbTable {
+        let mut whole = self.lb_table();
+        if self.generation == 0 {
+            // Without an assignment, any task's ports may be closed by a policy.
+            let tasks = self.local.iter().filter(|(_, endpoint)| endpoint.container.is_none());
+            whole.withdrawn.extend(tasks.map(|(task, _)| task.clone()));
+        }
+        whole
+    }
+
     pub(crate) fn net_table(&self) -> NetTable {
         let (table, Input { node, local, .. }) = (self.corrected(), self);
         let named = with_containers(&table, local, &node.node_id);

@@ -57,6 +57,15 @@ fn input(services: Vec<TableService>) -> Input {
 }
 
 #[test]
+fn a_tasks_ports_reject_new_clients_until_an_assignment_has_brought_its_policy() {
+    let mut node = input(vec![]);
+    Arc::make_mut(&mut node.local).insert("t1.1".into(), endpoint(at("app", 1, 17)));
+    assert!(node.whole_lb_table().withdrawn.contains("t1.1"));
+    node.generation = 1;
+    assert!(node.whole_lb_table().withdrawn.is_empty());
+}
+
+#[test]
 fn only_the_services_that_differ_are_written_and_that_is_enough() {
     let old = input((0..6).map(|number| service(number, 3)).collect());
     let new = input((0..6).map(|n| service(n, if n == 4 { 5 } else { 3 })).collect());

@@ -96,12 +96,7 @@ impl Plane {
             {
                 return Ok(None);
             }
-            let mut whole = next.lb_table();
-            if next.generation == 0 {
-                // Without an assignment, any task's ports may be closed by a policy.
-                let tasks = next.local.iter().filter(|(_, endpoint)| endpoint.container.is_none());
-                whole.withdrawn.extend(tasks.map(|(task, _)| task.clone()));
-            }
+            let whole = next.whole_lb_table();
             lb.apply(&whole)?;
             Ok(Some(whole))
         })?;
