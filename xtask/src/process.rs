@@ -41,6 +41,8 @@ pub(crate) fn as_root(program: &Path, keep: &[(&str, String)]) -> anyhow::Result
         command.envs(keep.iter().map(|(k, v)| (k, v)));
         // It is meant for the compiler, and would change peers that use the same allocator.
         command.env_remove("MALLOC_CONF");
+        // Cargo sets it, and each of the thousands of programs that tests start would search it.
+        command.env_remove("LD_LIBRARY_PATH");
     } else {
         if !can_be_root() {
             bail!(
