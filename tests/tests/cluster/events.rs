@@ -137,6 +137,13 @@ fn every_manager_tells_what_happens_in_the_cluster_and_one_that_restarts_tells_n
     reported.unwrap();
     whole(&cluster);
     writes.check(&cluster);
+    // A container that is still stopping would cause new events after the restart.
+    wait_for("the removal of the service's containers", patiently(), || {
+        let left = third.docker(&["ps", "-aq", "--filter", "name=mgr-event-web"])?.ok()?;
+        ensure!(left.is_empty(), "{left}");
+        Ok(())
+    })
+    .unwrap();
     // A restarted manager applies its whole log again.
     third.restart_daemon().unwrap();
     whole(&cluster);
