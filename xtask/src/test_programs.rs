@@ -179,7 +179,8 @@ fn test_program(message: &serde_json::Value) -> Option<TestProgram> {
     }
     let executable = PathBuf::from(text("/executable")?);
     let directory = Path::new(text("/manifest_path")?).parent()?.to_owned();
-    let (target, kind) = (text("/target/name")?, text("/target/kind/0")?);
+    let target = text("/target/name")?;
+    let kind = text("/target/kind/0")?;
     let multi_node = kind == "test" && text("/package_id")?.contains(MULTI_NODE);
     let package =
         directory.strip_prefix(workspace::root()).unwrap_or(&directory).display().to_string();
