@@ -1,6 +1,6 @@
 //! Adds a group of programs while the load balancer runs.
 //!
-//! [`Lb`] loads a missing group by itself, before it attaches a program or writes a table that needs
+//! [`Lb`] loads a missing group automatically, before it attaches a program or writes a table that needs
 //! the group. A caller that shares it with other threads can do the slow step without it:
 //!
 //! ```text
