@@ -4,9 +4,11 @@
 //! each node has an [`Observation`] of it, from which [`suggest`] makes labels.
 #![forbid(unsafe_code)]
 
+mod cuts;
 mod destinations;
 mod suggestion;
 
+pub use cuts::{Cut, Cuts};
 pub use destinations::{ALL_PORTS, Destinations, ListError, MAX_DESTINATIONS, Ports};
 pub use suggestion::{Observation, SeenCaller, Subject, Suggestion, suggest};
 
