@@ -1,7 +1,8 @@
 //! Converts Swarm and Compose files into API requests. The command line calls it to deploy and
 //! print stacks. It must not contact a daemon or open files, which the caller reads for it.
 //!
-//! [`load`] merges the files, [`select`] applies profiles, and [`convert`] gives the [`Stack`].
+//! [`load`] merges the files, [`select`] applies profiles, and [`convert`] gives the [`Stack`], which
+//! bundles store. [`Stack::typed`] names it for a deployment.
 //!
 //! | module | content |
 //! |---|---|
@@ -20,6 +21,7 @@
 //! | `addresses` | its `ipv4_address` and `ipv6_address` |
 //! | `routes` | routes from the labels of its containers |
 //! | `objects` | networks, volumes, configs and secrets |
+//! | `typed` | the named stack in the API's types |
 //!
 //! A stack gets its name only when it is deployed. Until then, names that will begin with the
 //! stack's begin with [`OWN`], with which no name in Docker begins.
@@ -52,6 +54,7 @@ mod readings;
 pub mod routes;
 mod service;
 mod shared_network;
+mod typed;
 mod unused;
 mod values;
 mod yaml;
@@ -65,6 +68,7 @@ pub use interpolate::Unset;
 pub use order::{Condition, Need, select};
 pub use project::{Source, load, print, project_name};
 pub use readings::{ChosenVariables, Readings};
+pub use typed::{DeclaredVolume, TypedService, TypedStack};
 
 use objects::Objects;
 use serde::{Deserialize, Serialize};
@@ -106,6 +110,9 @@ pub struct Stack {
     /// How the source of each bind mount was written, by its absolute path.
     #[serde(skip)]
     pub bind_sources: BTreeMap<String, BindSource>,
+    /// The entries of the file's `volumes`.
+    #[serde(skip)]
+    pub volumes: BTreeMap<String, DeclaredVolume>,
     /// The TCP ports of each service's `expose`.
     #[serde(skip)]
     pub exposed: BTreeMap<String, BTreeSet<u16>>,

@@ -1,7 +1,7 @@
 //! Networks, volumes, configs and secrets of a stack file.
 
 use super::{
-    DEFAULT, OWN, ReadFile, Remarks, SecretSource, Stack, Variable, request,
+    DEFAULT, DeclaredVolume, OWN, ReadFile, Remarks, SecretSource, Stack, Variable, request,
     values::{check_keys, entries, flag, map, put, scalar},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -101,6 +101,13 @@ impl<'a> Objects<'a> {
         if !stack.networks.contains_key(DEFAULT) && uses_default {
             let network = self.network(DEFAULT, &Value::Null, remarks)?;
             stack.networks.insert(DEFAULT.to_owned(), network);
+        }
+        for (key, definition) in self.0["volumes"].as_object().into_iter().flatten() {
+            let name = self.name("volumes", key)?;
+            let has_own_name = !name.starts_with(OWN);
+            let volume =
+                DeclaredVolume { name, is_external: is_external(definition), has_own_name };
+            stack.volumes.insert(key.clone(), volume);
         }
         for (name, definition) in self.own("configs") {
             let mut config = self.dependency("configs", name, definition)?;

@@ -2,7 +2,7 @@
 //! Docker's client drops or refuses them.
 
 use super::{
-    ReadFile, Remarks, Stack,
+    ReadFile, Remarks, Stack, typed,
     values::{bytes, flag, integer, number, put, scalar, texts},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -79,7 +79,9 @@ impl Conversion<'_> {
             self.dropped.push(self.path("entrypoint"));
         }
         // It only tells the port of a route.
-        if !self.service["expose"].is_null() && !super::routes::copy(&mut self.spec.clone()) {
+        if !self.service["expose"].is_null()
+            && !super::routes::copy(&mut typed::service(self.spec)?)
+        {
             self.remarks.ignored.push(self.path("expose"));
         }
         Ok(())

@@ -2,9 +2,8 @@
 //!
 //! The labels are copied to the service. They also stay where they are, so that no task is replaced.
 
-use serde_json::{Map, Value};
 use shoal_labels::{HTTP_HOST, HTTP_PORT, TRAEFIK_ENABLE};
-use shoal_model::pointers::list;
+use shoal_model::docker::{EndpointPortConfigProtocolEnum as Protocol, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 const OWN: &str = "shoal.http.";
@@ -14,30 +13,35 @@ const USUAL_PORT: u16 = 80;
 
 /// Copies the labels for routes from a service's containers to the service, unless that has a route
 /// of its own. Returns whether it has copied any.
-pub fn copy(spec: &mut Value) -> bool {
-    let of_containers = &spec["TaskTemplate"]["ContainerSpec"]["Labels"];
-    let (own, theirs) = (Labels::of(&spec["Labels"]), Labels::of(of_containers));
+pub fn copy(spec: &mut ServiceSpec) -> bool {
+    let container = spec.task_template.as_ref().and_then(|task| task.container_spec.as_ref());
+    let Some(of_containers) = container.and_then(|container| container.labels.as_ref()) else {
+        return false;
+    };
+    let own = Labels::of(spec.labels.iter().flatten());
+    let theirs = Labels::of(of_containers.iter());
     // A service of Traefik without any router gets one by default.
     let is_routed =
         own.has_router() || !theirs.has_router() && !own.names("http", "services").is_empty();
     if is_routed || !theirs.0.keys().any(|name| name == HTTP_HOST || name.starts_with(TRAEFIK)) {
         return false;
     }
-    let mut copied: Map<String, Value> = of_containers.as_object().cloned().unwrap_or_default();
+    let mut copied = of_containers.clone();
     copied.retain(|name, _| {
         let name = name.to_ascii_lowercase();
         (name.starts_with(OWN) || name.starts_with(TRAEFIK)) && !own.0.contains_key(&name)
     });
     for (name, value) in &copied {
-        spec["Labels"][name] = value.clone();
+        spec.labels.get_or_insert_default().insert(name.clone(), value.clone());
     }
     !copied.is_empty()
 }
 
 /// The labels that a service needs for what the containers of Compose get by default: a port, and
 /// the name `SERVICE-PROJECT`. `ports` are those at which it may listen.
-pub fn defaults(spec: &Value, name: &str, ports: &BTreeSet<u16>) -> BTreeMap<String, String> {
-    let (labels, mut added) = (Labels::of(&spec["Labels"]), BTreeMap::new());
+pub fn defaults(spec: &ServiceSpec, name: &str, ports: &BTreeSet<u16>) -> BTreeMap<String, String> {
+    let labels = Labels::of(spec.labels.iter().flatten());
+    let mut added = BTreeMap::new();
     let lowest = ports.first().unwrap_or(&USUAL_PORT).to_string();
     if labels.0.contains_key(HTTP_HOST) && !labels.0.contains_key(HTTP_PORT) && ports.len() <= 1 {
         added.insert(HTTP_PORT.to_owned(), lowest.clone());
@@ -92,9 +96,10 @@ pub fn defaults(spec: &Value, name: &str, ports: &BTreeSet<u16>) -> BTreeMap<Str
 }
 
 /// The TCP ports of the containers that a service publishes.
-pub fn published(spec: &Value) -> BTreeSet<u16> {
-    let tcp = list(spec, "/EndpointSpec/Ports").iter().filter(|port| port["Protocol"] == "tcp");
-    tcp.filter_map(|port| port["TargetPort"].as_u64()?.try_into().ok()).collect()
+pub fn published(spec: &ServiceSpec) -> BTreeSet<u16> {
+    let ports = spec.endpoint_spec.iter().flat_map(|endpoint| endpoint.ports.iter().flatten());
+    let tcp = ports.filter(|port| port.protocol == Some(Protocol::TCP));
+    tcp.filter_map(|port| port.target_port?.try_into().ok()).collect()
 }
 
 /// The port of `80` or `80/tcp`; of a range, the first.
@@ -107,13 +112,9 @@ pub fn tcp_port(text: &str) -> Option<u16> {
 struct Labels(BTreeMap<String, String>, Vec<String>);
 
 impl Labels {
-    fn of(labels: &Value) -> Labels {
-        let all = labels.as_object().into_iter().flatten();
-        let lower = |(name, value): (&String, &Value)| {
-            (
-                name.to_ascii_lowercase(),
-                value.as_str().unwrap_or_default().trim().to_ascii_lowercase(),
-            )
+    fn of<'a>(all: impl Iterator<Item = (&'a String, &'a String)> + Clone) -> Labels {
+        let lower = |(name, value): (&String, &String)| {
+            (name.to_ascii_lowercase(), value.trim().to_ascii_lowercase())
         };
         Labels(all.clone().map(lower).collect(), all.map(|(name, _)| name.clone()).collect())
     }
@@ -143,10 +144,11 @@ mod tests {
     use crate::values::map;
     use serde_json::json;
 
-    fn spec(own: &str, of_containers: &str) -> Value {
+    fn spec(own: &str, of_containers: &str) -> ServiceSpec {
         let labels = |text: &str| map(&text.split_whitespace().collect()).unwrap();
         let container = json!({ "Labels": labels(of_containers) });
-        json!({ "Labels": labels(own), "TaskTemplate": { "ContainerSpec": container } })
+        let spec = json!({ "Labels": labels(own), "TaskTemplate": { "ContainerSpec": container } });
+        crate::typed::service(&spec).unwrap()
     }
 
     #[test]
@@ -180,7 +182,7 @@ mod tests {
             ("traefik.enable=true traefik.http.middlewares.m.x=1".to_owned(), String::new()),
         ] {
             let added = defaults(&spec(&labels, ""), "web_shop", &[3000].into());
-            assert_eq!(json!(added), spec(&expected, "")["Labels"], "{labels}");
+            assert_eq!(json!(added), json!(spec(&expected, "").labels), "{labels}");
         }
     }
 }

@@ -4,7 +4,7 @@ use super::{Condition, Need, OWN, Remarks, Stack, StackError, routes, values::sc
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use shoal_labels::{NETWORK_OF, NETWORK_WAIT, PLACEMENT_GROUP};
-use shoal_model::{NodeNetwork, PlacementGroup, attachments, docker, gojson};
+use shoal_model::{NodeNetwork, PlacementGroup, attachments, docker};
 use std::collections::BTreeMap;
 
 /// Why a service cannot have the network that it asks for. It must not run outside that network.
@@ -95,7 +95,7 @@ impl Definitions<'_> {
         }
         let of_owner = typed(&stack.services[owner])?;
         let is_global = |spec| shoal_model::Mode::of(spec).is_global();
-        let own = typed(&stack.services[name])?;
+        let mut own = typed(&stack.services[name])?;
         if is_global(&own) && !is_global(&of_owner) {
             return Err(SharingError::NotGlobal(owner.to_owned()));
         }
@@ -137,7 +137,7 @@ impl Definitions<'_> {
             }
         }
         let is_routed = own.labels.iter().flatten().any(|(it, _)| shoal_labels::asks_for_route(it));
-        if is_routed || routes::copy(&mut stack.services[name].clone()) {
+        if is_routed || routes::copy(&mut own) {
             remarks.lose(&format!("the route in the labels of services.{name}"), &why);
         }
         Ok(())
@@ -170,5 +170,5 @@ impl Definitions<'_> {
 }
 
 fn typed(spec: &Value) -> Result<docker::ServiceSpec, SharingError> {
-    gojson::from_value(spec).map_err(|error| SharingError::Unreadable(error.to_string()))
+    super::typed::service(spec).map_err(SharingError::Unreadable)
 }

@@ -20,16 +20,18 @@ pub(super) async fn take(
     present: &BTreeMap<String, Value>,
 ) {
     for (short, spec) in &mut stack.services {
-        if !routes::copy(spec) {
+        let Ok(mut typed) = shoal_model::gojson::from_value(spec) else { continue };
+        if !routes::copy(&mut typed) {
             continue;
         }
+        spec["Labels"] = serde_json::json!(typed.labels);
         let (name, in_compose) = (at(spec, "/Name").to_owned(), format!("{short}_{}", args.stack));
         eprintln!("Taking the routes of {name} from `labels:`, as `deploy.labels` has none");
         let is_port = |label: &String| label.ends_with(".port");
         let mut ports = stack.exposed.remove(short).unwrap_or_default();
         let mut unknown = "its image exposes none".to_owned();
-        if ports.is_empty() && routes::defaults(spec, &in_compose, &ports).keys().any(is_port) {
-            ports = routes::published(spec);
+        if ports.is_empty() && routes::defaults(&typed, &in_compose, &ports).keys().any(is_port) {
+            ports = routes::published(&typed);
             if ports.is_empty() {
                 match exposed(client, args, at(spec, "/TaskTemplate/ContainerSpec/Image")).await {
                     Ok(of_image) => ports = of_image,
@@ -37,7 +39,7 @@ pub(super) async fn take(
                 }
             }
         }
-        for (label, mut value) in routes::defaults(spec, &in_compose, &ports) {
+        for (label, mut value) in routes::defaults(&typed, &in_compose, &ports) {
             if is_port(&label) && ports.is_empty() {
                 // A registry that is away must not change a port that works.
                 let earlier = present.get(&name).and_then(|p| p["Spec"]["Labels"][&label].as_str());
