@@ -4,6 +4,8 @@
 //!
 //! Much of what is printed are the words of others: names, labels, errors of programs. On a terminal
 //! their control characters are shown and not carried out ([`visible`]).
+pub(crate) mod footer;
+
 use crate::{
     demux::Origin,
     error::{CliError, CliResult},
@@ -20,9 +22,8 @@ const NO_READER: u8 = 128 + 13;
 
 /// Writes to standard output.
 pub(crate) fn out(text: Arguments<'_>) {
-    let mut out = io::stdout().lock();
-    let is_terminal = out.is_terminal();
-    match write(&mut out, is_terminal, text) {
+    let is_terminal = io::stdout().is_terminal();
+    match footer::above(|| write(&mut io::stdout().lock(), is_terminal, text)) {
         Ok(()) => {}
         Err(e) if e.kind() == ErrorKind::BrokenPipe => exit(NO_READER.into()),
         Err(e) => {
@@ -34,9 +35,8 @@ pub(crate) fn out(text: Arguments<'_>) {
 
 /// Writes to standard error. A failure cannot be reported.
 pub(crate) fn err(text: Arguments<'_>) {
-    let mut err = io::stderr().lock();
-    let is_terminal = err.is_terminal();
-    let _ = write(&mut err, is_terminal, text);
+    let is_terminal = io::stderr().is_terminal();
+    let _ = footer::above(|| write(&mut io::stderr().lock(), is_terminal, text));
 }
 
 fn write(to: &mut impl Write, is_terminal: bool, text: Arguments<'_>) -> io::Result<()> {

@@ -44,7 +44,7 @@ async fn create(client: &Client, create: BundleCreate) -> CliResult<()> {
     // A bundle is handed on, so the values of an `.env` get into it only if that is named.
     let env_file = [vec!["/dev/null".into()], create.env_file].concat();
     let files = StackFiles { compose_file, profile, env_file };
-    let mut stack = stack::Project::read(&files, None)?.stack()?;
+    let mut stack = stack::Project::read(&files, None, &stack::Output::new(true))?.stack()?;
     let mut needs = stack.order.iter().flat_map(|(_, needs)| needs);
     if needs.any(|need| need.condition != shoal_stackfile::Condition::Created) {
         eprintln!("Ignoring depends_on: the services of a bundle start together");

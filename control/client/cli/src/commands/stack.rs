@@ -8,6 +8,7 @@ mod deploy;
 mod images;
 mod label_check;
 mod logs;
+mod output;
 mod reading;
 mod rollout;
 mod routes;
@@ -16,6 +17,7 @@ mod variables;
 mod versions;
 
 pub(super) use as_compose::warn_for_bundle;
+pub(super) use output::Output;
 pub(super) use reading::{Project, secret_content};
 
 use super::{each, query, service, task};
@@ -50,7 +52,8 @@ const KINDS: [(&str, &str, &str, &str); 4] = [
 pub(crate) async fn run(client: &Client, command: StackCommand) -> CliResult<()> {
     match command {
         StackCommand::Config(files) => {
-            put(Origin::Out, Project::read(&files, None)?.into_yaml()?.as_bytes())
+            let yaml = Project::read(&files, None, &Output::new(true))?.into_yaml()?;
+            put(Origin::Out, yaml.as_bytes())
         }
         StackCommand::Deploy(args) => deploy::run(client, args).await,
         StackCommand::Logs { stack, services, lines, until } => {

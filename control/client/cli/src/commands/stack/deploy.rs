@@ -69,7 +69,8 @@ pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
 impl Plan {
     async fn make(client: &Client, args: StackDeploy) -> CliResult<Plan> {
         let of_stack = labelled(&label(&args.stack)?);
-        let mut project = Project::read(&args.files, Some(&args.stack))?;
+        let mut project =
+            Project::read(&args.files, Some(&args.stack), &super::Output::new(args.quiet))?;
         // Without images to make, a mistake in the files is reported before the daemon is asked.
         let has_images = args.build || args.send.is_some() || !project.with_build().is_empty();
         let stack_of = |project: &Project| {

@@ -1,6 +1,6 @@
 //! Reads the files of a stack from the disk, and tells what of them has no effect.
 
-use super::variables::Variables;
+use super::{Output, variables::Variables};
 use crate::{
     args::StackFiles,
     commands::{archive::with_tag, build::Secrets},
@@ -9,7 +9,9 @@ use crate::{
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
-use shoal_stackfile::{Build, PROJECT_NAME, SecretSource, Source, Stack, StackError, Variable};
+use shoal_stackfile::{
+    Build, PROJECT_NAME, SecretSource, Source, Stack, StackError, TypedStack, Variable,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, fs, io,
@@ -23,20 +25,30 @@ pub(crate) struct Project {
     /// That of the first file. Paths are relative to it.
     directory: String,
     variables: Variables,
+    compose_name: String,
+    output: Output,
     /// Services of other profiles.
     pub(super) left_out: Vec<String>,
 }
 
 impl Project {
-    pub(crate) fn read(args: &StackFiles, stack: Option<&str>) -> CliResult<Project> {
+    pub(crate) fn read(
+        args: &StackFiles,
+        stack: Option<&str>,
+        output: &Output,
+    ) -> CliResult<Project> {
         let sources = args.compose_file.iter().map(|path| source(path));
         let sources: Vec<Source> = sources.collect::<CliResult<_>>()?;
         let first = sources.first().and_then(|first| Path::new(&first.path).parent());
         let directory = first.unwrap_or(Path::new("/")).to_string_lossy().into_owned();
-        let mut variables = Variables::read(&args.env_file, &directory, stack)?;
-        let own =
-            || shoal_stackfile::project_name(&sources, &directory, &|name| variables.get(name));
-        variables.project = Some(variables.get(PROJECT_NAME).unwrap_or_else(own));
+        let mut variables = Variables::read(&args.env_file, &directory, stack, output)?;
+        let compose_name = variables.compose_name.clone().unwrap_or_else(|| {
+            // Compose does not know the stack's name.
+            let variable =
+                |name: &str| if name == PROJECT_NAME { None } else { variables.get(name) };
+            shoal_stackfile::project_name(&sources, &directory, &variable)
+        });
+        variables.project = variables.get(PROJECT_NAME).or_else(|| Some(compose_name.clone()));
         let (variable, mut unset) = (|name: &str| variables.get(name), BTreeSet::new());
         let files = |path: &str| content(&directory, path);
         let file = shoal_stackfile::load(&sources, &directory, &files, &variable, &mut unset);
@@ -47,14 +59,15 @@ impl Project {
         }
         if !unset.is_empty() {
             let unset = Vec::from_iter(unset).join(", ");
-            eprintln!("Warning: variables that are not set, and so are empty: {unset}");
+            output.warn(format!("variables that are not set, and so are empty: {unset}"));
         }
         let mut file = file?;
         let left_out = shoal_stackfile::select(&mut file, &profiles)?;
         if !left_out.is_empty() {
-            eprintln!("Leaving out services that need --profile: {}", left_out.join(", "));
+            output
+                .note(format!("Leaving out services that need --profile: {}", left_out.join(", ")));
         }
-        Ok(Project { file, directory, variables, left_out })
+        Ok(Project { file, directory, variables, compose_name, output: output.clone(), left_out })
     }
 
     fn converted(&self) -> Result<(Stack, Vec<String>), StackError> {
@@ -67,7 +80,7 @@ impl Project {
     /// The stack, without the contents of its secrets.
     pub(crate) fn stack(&self) -> CliResult<Stack> {
         let converted = self.converted();
-        self.variables.tell();
+        self.variables.tell(&self.output);
         let (stack, ignored) = converted?;
         let dropped = &stack.dropped_by_docker;
         if !dropped.is_empty() {
@@ -75,16 +88,33 @@ impl Project {
                 true => " Both clients read an entry of `volumes` with `type: tmpfs`.",
                 false => "",
             };
-            eprintln!(
+            self.output.note(format!(
                 "`docker stack deploy` would ignore these options, and so replace their services' \
                  tasks: {}.{remedy}",
                 dropped.join(", ")
-            );
+            ));
         }
         if !ignored.is_empty() {
-            eprintln!("Ignoring unsupported options: {}", ignored.join(", "));
+            self.output.note(format!("Ignoring unsupported options: {}", ignored.join(", ")));
         }
-        stack.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+        stack.warnings.iter().for_each(|warning| self.output.warn(warning));
+        Ok(stack)
+    }
+
+    /// The stack to deploy, with the contents of its secrets.
+    pub(super) fn typed(&self, name: &str) -> CliResult<TypedStack> {
+        let mut stack = self.stack()?;
+        let sources = std::mem::take(&mut stack.secret_sources);
+        let mut stack = stack.typed(name)?;
+        stack.compose_name.clone_from(&self.compose_name);
+        stack.left_out.clone_from(&self.left_out);
+        for (key, secret) in &mut stack.secrets {
+            let source = sources.get(key).ok_or_else(|| "it has no file".to_owned());
+            let content = source.and_then(|source| self.secret(source));
+            let content = content.map_err(|error| CliError::io(format!("secrets.{key}"), error))?;
+            secret.data = Some(BASE64_STANDARD.encode(content));
+        }
+        self.variables.tell(&self.output);
         Ok(stack)
     }
 
@@ -96,7 +126,7 @@ impl Project {
             let content = content.map_err(|e| CliError::io(format!("secrets.{name}"), e))?;
             request["Data"] = BASE64_STANDARD.encode(content).into();
         }
-        self.variables.tell();
+        self.variables.tell(&self.output);
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Where the variables of stack files get their values.
 
+use super::Output;
 use crate::error::{CliError, CliResult};
 use shoal_stackfile::{PROJECT_NAME, dotenv};
 use std::{
@@ -19,16 +20,24 @@ pub(super) struct Variables {
     taken: RefCell<BTreeSet<String>>,
     /// The name of the stack, or what stands for it.
     pub(super) project: Option<String>,
+    /// The project's name in the environment or the files, whatever the stack is called.
+    pub(super) compose_name: Option<String>,
 }
 
 impl Variables {
-    pub(super) fn read(given: &[PathBuf], directory: &str, stack: Option<&str>) -> CliResult<Self> {
+    pub(super) fn read(
+        given: &[PathBuf],
+        directory: &str,
+        stack: Option<&str>,
+        output: &Output,
+    ) -> CliResult<Self> {
         let is_off = env::var("COMPOSE_DISABLE_ENV_FILE")
             .is_ok_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
         let usual = Path::new(directory).join(".env");
         let found = (given.is_empty() && !is_off && usual.is_file()).then_some(usual);
         let (project, mut of_files) = (stack.map(str::to_owned), BTreeMap::new());
         of_files.extend(project.clone().map(|name| (PROJECT_NAME.to_owned(), name)));
+        let mut as_compose = BTreeMap::new();
         for path in given.iter().chain(&found) {
             let remedy = found.as_ref().map_or("", |_| " (`--env-file /dev/null` leaves it out)");
             let failed = |e: String| CliError::io(format!("read {}{remedy}", path.display()), e);
@@ -39,10 +48,14 @@ impl Variables {
             let text = text.map_err(|e| failed(e.to_string()))?;
             let read = dotenv::read(&text, &|name| env::var(name).ok(), &mut of_files);
             if !read.map_err(|e| failed(e.to_string()))?.is_empty() {
-                eprintln!("Warning: {}: {}", path.display(), dotenv::UNSET);
+                output.warn_about(path.display(), dotenv::UNSET);
             }
+            // This fails only if the file requires a name that it does not set.
+            let _ = dotenv::read(&text, &|name| env::var(name).ok(), &mut as_compose);
         }
-        Ok(Variables { of_files, found, project, ..Variables::default() })
+        let compose_name = env::var(PROJECT_NAME).ok().or(as_compose.remove(PROJECT_NAME));
+        let compose_name = compose_name.filter(|name| !name.is_empty());
+        Ok(Variables { of_files, found, project, compose_name, ..Variables::default() })
     }
 
     /// A value of the environment or of `--env-file`.
@@ -62,10 +75,10 @@ impl Variables {
     }
 
     /// `docker stack deploy` reads no `.env`, and it may have the values for a laptop.
-    pub(super) fn tell(&self) {
+    pub(super) fn tell(&self, output: &Output) {
         let taken = Vec::from_iter(self.taken.take()).join(", ");
         if let Some(path) = self.found.as_ref().filter(|_| !taken.is_empty()) {
-            eprintln!("Taking variables from {}: {taken}", path.display());
+            output.note(format!("Taking variables from {}: {taken}", path.display()));
         }
     }
 }

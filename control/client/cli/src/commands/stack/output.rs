@@ -1,0 +1,169 @@
+//! What a deployment prints: steps as they happen, progress, and at the end warnings and a summary.
+//!
+//! A terminal gets one updating line for each service. A pipe gets the lines that Docker's client
+//! prints, and a line of progress every few seconds.
+
+mod board;
+mod summary;
+mod warnings;
+
+pub(crate) use summary::DataRow;
+
+use crate::{client::Client, output::footer, terminal};
+use board::{Board, Window};
+use parking_lot::Mutex;
+use std::{
+    env,
+    fmt::Display,
+    mem::take,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use warnings::Warnings;
+
+/// Minimum time between two lines of progress in a log.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The output of one command. Clones share it, and dropping the last one [finishes](Self::finish) it.
+#[derive(Clone)]
+pub(crate) struct Output(Arc<Mutex<State>>);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    Terminal,
+    Log,
+    Quiet,
+}
+
+struct State {
+    mode: Mode,
+    board: Board,
+    warnings: Warnings,
+    logged: String,
+    logged_at: Instant,
+}
+
+impl Output {
+    /// `quiet` suppresses only the progress.
+    pub(crate) fn new(quiet: bool) -> Output {
+        let mode = if quiet {
+            Mode::Quiet
+        } else if window().is_some() && !env::var("TERM").is_ok_and(|name| name == "dumb") {
+            Mode::Terminal
+        } else {
+            Mode::Log
+        };
+        Output(Arc::new(Mutex::new(State {
+            mode,
+            board: Board::default(),
+            warnings: Warnings::default(),
+            logged: String::new(),
+            logged_at: Instant::now(),
+        })))
+    }
+
+    /// Prints a change, or a line of a dry run, to standard output.
+    pub(crate) fn step(&self, text: impl Display) {
+        println!("{text}");
+    }
+
+    /// A step that creates or updates a service. A terminal shows it in the service's line.
+    pub(crate) fn service_step(&self, service: &str, text: impl Display) {
+        if self.0.lock().mode == Mode::Terminal {
+            self.progress(service, text);
+        } else {
+            self.step(text);
+        }
+    }
+
+    /// Prints an explanation to standard error at once.
+    pub(crate) fn note(&self, text: impl Display) {
+        eprintln!("{text}");
+    }
+
+    /// Reports the state of a service that is not ready. Call it at every poll.
+    pub(crate) fn progress(&self, service: &str, text: impl Display) {
+        self.0.lock().update(service, &text.to_string(), false);
+    }
+
+    /// Reports that a service has converged or completed.
+    pub(crate) fn ready(&self, service: &str, text: impl Display) {
+        self.0.lock().update(service, &text.to_string(), true);
+    }
+
+    /// Keeps a warning for the end. Warnings that differ only in a leading name share a line.
+    pub(crate) fn warn(&self, text: impl Display) {
+        self.0.lock().warnings.add(&text.to_string());
+    }
+
+    /// Keeps the warning `SUBJECT: TEXT` for the end. Warnings with the same text share a line.
+    pub(crate) fn warn_about(&self, subject: impl Display, text: impl Display) {
+        self.0.lock().warnings.add_about(&subject.to_string(), &text.to_string());
+    }
+
+    /// Prints the warnings, each service's nodes and addresses, and the data.
+    pub(crate) async fn summary(&self, client: &Client, stack: &str, data: &[DataRow]) {
+        let deployed = summary::Deployed::fetch(client, stack).await;
+        let mut state = self.0.lock();
+        let services = match deployed {
+            Ok(deployed) => deployed.table(&state.board),
+            // The deployment itself has succeeded.
+            Err(error) => {
+                state.warnings.add(&format!("cannot list the services of {stack}: {error}"));
+                String::new()
+            }
+        };
+        state.finish();
+        for table in [services, summary::data_table(data)] {
+            if !table.is_empty() {
+                print!("\n{table}");
+            }
+        }
+    }
+
+    /// Removes the progress, and prints the warnings that have not been printed.
+    pub(crate) fn finish(&self) {
+        self.0.lock().finish();
+    }
+}
+
+impl State {
+    fn update(&mut self, service: &str, text: &str, is_ready: bool) {
+        let has_changed = self.board.set(service, text, is_ready);
+        match self.mode {
+            Mode::Terminal if has_changed => {
+                if let Some(window) = window() {
+                    footer::show(self.board.lines(window));
+                }
+            }
+            Mode::Log if self.logged_at.elapsed() >= LOG_INTERVAL => {
+                let line = self.board.log_line();
+                if line != self.logged {
+                    println!("{line}");
+                }
+                self.logged = line;
+                self.logged_at = Instant::now();
+            }
+            _ => {}
+        }
+    }
+
+    fn finish(&mut self) {
+        footer::show(Vec::new());
+        for line in take(&mut self.warnings).lines() {
+            eprintln!("Warning: {line}");
+        }
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        self.finish();
+    }
+}
+
+/// The terminals that CI systems allocate often have no size.
+fn window() -> Option<Window> {
+    let [rows, columns] = terminal::output_size()?.map(usize::from);
+    (rows > 1 && columns > 1).then_some(Window { rows, columns })
+}

@@ -1,0 +1,137 @@
+//! The tables at the end of a deployment: where each service runs, and what data it has.
+
+use super::board::Board;
+use crate::{
+    client::Client,
+    commands::{
+        published,
+        stack::{label, labelled},
+    },
+    error::CliResult,
+    table::Table,
+    text::{at, list, sort_by_name},
+};
+use serde_json::Value;
+use shoal_labels::{HTTP_HOST, TRAEFIK_ENABLE, is_true};
+use shoal_routes::{Reach, ServiceLabels};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Names in one cell. The rest are counted.
+const MAX_NAMES: usize = 3;
+
+/// A volume or path that the stack mounts.
+pub(crate) struct DataRow {
+    pub(crate) name: String,
+    /// The services that mount it.
+    pub(crate) services: Vec<String>,
+    /// The host names of the nodes that have it, if they are known.
+    pub(crate) nodes: Vec<String>,
+    pub(crate) is_new: bool,
+}
+
+/// A stack as the API lists it.
+pub(super) struct Deployed {
+    services: Vec<Value>,
+    tasks: Vec<Value>,
+    nodes: Vec<Value>,
+}
+
+impl Deployed {
+    pub(super) async fn fetch(client: &Client, stack: &str) -> CliResult<Deployed> {
+        let filter = labelled(&label(stack)?);
+        let mut services: Vec<Value> = client.get(&format!("/services?{filter}")).await?;
+        sort_by_name(&mut services, "/Spec/Name");
+        let tasks = client.get(&format!("/tasks?{filter}")).await?;
+        Ok(Deployed { services, tasks, nodes: client.get("/nodes").await? })
+    }
+
+    pub(super) fn table(&self, board: &Board) -> String {
+        let hosts =
+            self.nodes.iter().map(|node| (at(node, "/ID"), at(node, "/Description/Hostname")));
+        let hosts = BTreeMap::from_iter(hosts);
+        let mut tasks: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
+        for task in &self.tasks {
+            tasks.entry(at(task, "/ServiceID")).or_default().push(task);
+        }
+        let mut table = Table::new(&["SERVICE", "STATE", "NODE", "ADDRESS"]);
+        for service in &self.services {
+            let name = at(service, "/Spec/Name");
+            let tasks = current(tasks.remove(at(service, "/ID")).unwrap_or_default());
+            let nodes = tasks.iter().filter_map(|task| hosts.get(at(task, "/NodeID")).copied());
+            let running = tasks.iter().filter(|task| at(task, "/Status/State") == "running");
+            let state = match board.result(name).and_then(|text| text.rsplit(": ").next()) {
+                Some(result) => result.to_owned(),
+                None => format!("{} running", running.count()),
+            };
+            table.row(vec![name.to_owned(), state, cell(nodes), addresses(service, &tasks)]);
+        }
+        table.render()
+    }
+}
+
+/// The tasks that should run, or else the last task if it has completed.
+fn current(mut tasks: Vec<&Value>) -> Vec<&Value> {
+    let last = tasks.iter().copied().max_by_key(|task| at(task, "/CreatedAt"));
+    tasks.retain(|task| ["ready", "running"].contains(&at(task, "/DesiredState")));
+    if tasks.is_empty() {
+        tasks.extend(last.filter(|task| at(task, "/Status/State") == "complete"));
+    }
+    tasks
+}
+
+/// The addresses for clients outside the cluster, or else the addresses for other services.
+fn addresses(service: &Value, tasks: &[&Value]) -> String {
+    let mut public = vec![published::of_service(service)];
+    public.extend(routed_hosts(service));
+    public.extend(tasks.iter().map(|task| published::of_task(task)));
+    public.retain(|address| !address.is_empty());
+    if !public.is_empty() {
+        return cell(public.iter().map(String::as_str));
+    }
+    let vips = list(service, "/Endpoint/VirtualIPs").iter();
+    let mut internal = Vec::from_iter(vips.map(|vip| at(vip, "/Addr")));
+    if internal.is_empty() {
+        internal.extend(tasks.iter().map(|task| at(task, "/NetworksAttachments/0/Addresses/0")));
+    }
+    cell(internal.iter().filter_map(|address| address.split('/').next()))
+}
+
+fn routed_hosts(service: &Value) -> BTreeSet<String> {
+    let labels = service["Spec"]["Labels"].as_object().into_iter().flatten();
+    let labels = labels.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)));
+    let mut labels = Vec::from_iter(labels);
+    // `Reach` counts Traefik's labels even where they are disabled.
+    if !labels.iter().any(|(name, value)| *name == TRAEFIK_ENABLE && is_true(value)) {
+        labels.retain(|(name, _)| *name == HTTP_HOST);
+    }
+    let service = ServiceLabels { name: at(service, "/Spec/Name"), labels, ..Default::default() };
+    Reach::of(&service).hosts
+}
+
+/// Empty if the stack has no data. New data comes last, where it is seen first.
+pub(super) fn data_table(data: &[DataRow]) -> String {
+    if data.is_empty() {
+        return String::new();
+    }
+    let mut rows = Vec::from_iter(data);
+    rows.sort_by_key(|row| row.is_new);
+    let mut table = Table::new(&["DATA", "STATE", "NODE", "USED BY"]);
+    for row in rows {
+        table.row(vec![
+            row.name.clone(),
+            if row.is_new { "new" } else { "kept" }.to_owned(),
+            cell(row.nodes.iter().map(String::as_str)),
+            cell(row.services.iter().map(String::as_str)),
+        ]);
+    }
+    table.render()
+}
+
+fn cell<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    let names = Vec::from_iter(BTreeSet::from_iter(names.filter(|name| !name.is_empty())));
+    match names.len() {
+        0 => "-".to_owned(),
+        1..=MAX_NAMES => names.join(", "),
+        count => format!("{} and {} more", names[..MAX_NAMES].join(", "), count - MAX_NAMES),
+    }
+}
