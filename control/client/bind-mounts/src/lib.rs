@@ -15,18 +15,23 @@
 //! | `names` | what is the volume for a project path called? |
 #![forbid(unsafe_code)]
 
+mod consents;
 mod error;
 mod groups;
 mod names;
 mod plan;
 mod sites;
+mod specs;
 mod stack;
 mod storage;
 mod survey;
 #[cfg(test)]
 mod tests;
 
+pub use consents::Consents;
 pub use error::PlanError;
-pub use plan::{Note, Plan, Seed, ServiceChange, Weight, plan};
-pub use stack::{Deployed, Packed, Project, Replicas, Service, Source, Stack};
+pub use plan::{Note, Plan, PlannedMount, Seed, ServiceChange, Weight, plan};
+pub use stack::{
+    Adoption, Deployed, Fate, Orphan, Packed, Project, Replicas, Service, Source, Stack, Volume,
+};
 pub use survey::{Claim, KeepPath, NodeId, NodeSurvey, ServiceSurvey, Survey, SurveyRequest};

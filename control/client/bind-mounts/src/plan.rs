@@ -13,6 +13,7 @@ use shoal_labels::{ANONYMOUS, BIND_PATHS, FIRST_NODE};
 use shoal_model::{
     binds::{FilesImage, bind_source, seed_of},
     docker,
+    stacks::MountRecord,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,15 +28,30 @@ pub struct Plan {
     pub seeds: BTreeMap<String, Seed>,
     /// What the user is told.
     pub notes: Vec<Note>,
+    /// The data behind each mount.
+    pub mounts: Vec<PlannedMount>,
+    /// The pruned services whose tasks must have stopped before any service starts on their data.
+    pub stop_first: BTreeSet<String>,
+}
+
+/// The data behind one mount.
+#[derive(Clone, Debug)]
+pub struct PlannedMount {
+    /// What the revision stores.
+    pub record: MountRecord,
+    /// Whether the deployment creates the data.
+    pub is_new: bool,
 }
 
 /// The changes to one specification.
 #[derive(Default, Debug)]
 pub struct ServiceChange {
-    /// The mounts that replace the bind mount at each target.
+    /// The mounts that replace the mount at each target.
     pub mounts: BTreeMap<String, Vec<docker::Mount>>,
     /// Further labels of the service.
     pub labels: BTreeMap<&'static str, String>,
+    /// Labels that the service must not have.
+    pub removed_labels: Vec<&'static str>,
     /// Changes when a file that is mounted in place has been edited.
     pub stamp: Option<String>,
 }

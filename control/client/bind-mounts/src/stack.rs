@@ -1,5 +1,5 @@
 //! What a stack's files ask for, and what the client's machine has.
-use crate::{NodeId, Survey, SurveyRequest, groups::bound_directory};
+use crate::{Consents, NodeId, Survey, SurveyRequest, groups::bound_directory};
 use shoal_common::clean_path;
 use shoal_files::{FileIdentity, PathKind};
 use shoal_labels::{BINDS, STANDBY, word};
@@ -7,7 +7,10 @@ use shoal_model::{
     binds::{FilesImage, bind_source, mounts_of},
     docker,
 };
-use std::{collections::BTreeMap, error::Error};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    error::Error,
+};
 
 /// A stack as its files describe it.
 #[derive(Default, Debug)]
@@ -22,6 +25,66 @@ pub struct Stack {
     pub services: Vec<Service>,
     /// How the files have written each source of a bind mount.
     pub sources: BTreeMap<String, Source>,
+    /// The name that Compose gives the project.
+    pub project: String,
+    /// Whether the files were written for Compose on one host.
+    pub is_single_host: bool,
+    /// The volumes that the files declare, by their full names.
+    pub volumes: BTreeMap<String, Volume>,
+    /// The stack's services in the cluster that are not among `services`.
+    pub orphans: Vec<Orphan>,
+    /// Whether `services` come from a revision, so that their mounts are already final.
+    pub is_rollback: bool,
+    /// The Compose project that this deployment takes over.
+    pub adoption: Option<Adoption>,
+    /// What the user accepts.
+    pub consents: Consents,
+    /// The user's command, quoted for a shell. Remedies append flags to it.
+    pub command: String,
+}
+
+/// A volume that the files declare.
+#[derive(Clone, Default, Debug)]
+pub struct Volume {
+    /// Its key under `volumes`.
+    pub key: String,
+    /// Whether it has to exist already.
+    pub is_external: bool,
+}
+
+/// A service of the stack that this deployment does not describe.
+#[derive(Clone, Debug)]
+pub struct Orphan {
+    /// Its full name.
+    pub name: String,
+    /// Its specification.
+    pub deployed: Deployed,
+    /// What happens to it.
+    pub fate: Fate,
+}
+
+/// What a deployment does with a service that it does not describe.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fate {
+    /// The files lack it, and it keeps running.
+    Stays,
+    /// The deployment removes it.
+    Pruned,
+    /// The files have it in a profile that is not active.
+    Inactive,
+}
+
+/// A Compose project whose containers stop before the stack starts.
+#[derive(Clone, Default, Debug)]
+pub struct Adoption {
+    /// The project's name.
+    pub project: String,
+    /// The node that it runs on.
+    pub node: NodeId,
+    /// The host path that its containers use for a bind mount, by that mount's source in the files.
+    pub paths: BTreeMap<String, String>,
+    /// The volumes, as the services mount them, that will have the project's data on that node.
+    pub volumes: BTreeSet<String>,
 }
 
 /// How the source of a bind mount was written.
@@ -42,6 +105,10 @@ pub struct Service {
     pub labels: BTreeMap<String, String>,
     /// How many tasks it has.
     pub replicas: Replicas,
+    /// Whether it has no replicas.
+    pub is_stopped: bool,
+    /// Its image.
+    pub image: String,
     /// Whether its tasks run to completion.
     pub is_job: bool,
     /// Whether an update starts the new task first.
@@ -67,6 +134,12 @@ pub enum Replicas {
 /// The present specification of a service.
 #[derive(Clone, Default, Debug)]
 pub struct Deployed {
+    /// Its image.
+    pub image: String,
+    /// How many tasks it has.
+    pub replicas: Replicas,
+    /// Whether it has no replicas.
+    pub is_stopped: bool,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// Its mounts.
