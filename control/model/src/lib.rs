@@ -21,6 +21,7 @@ mod clients;
 mod comparable;
 mod control;
 pub mod copies;
+pub mod data;
 mod dependency;
 mod failure;
 mod failures;

@@ -266,6 +266,9 @@ pub struct NodeDescription {
     /// Whether it mounts project files, and keeps tasks with their host paths.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_binds: bool,
+    /// Whether it converts data into volumes, and passes anonymous volumes to a renamed service.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_data_ids: bool,
     /// Mount points of its network file systems. A node with many reports only some.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub network_mounts: Vec<String>,

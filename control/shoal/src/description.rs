@@ -102,6 +102,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         lost_anonymous_volumes: Vec::new(),
         copy_sequences: Default::default(),
         knows_binds: true,
+        knows_data_ids: true,
         network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),
         grants: Vec::new(),

@@ -263,6 +263,8 @@ labels! {
             "changes when a project file that is mounted in place has been edited";
         FIRST_NODE "shoal.volume.first-node" [Service] PLAIN Form("a node's id"), "",
             "the node on which the service's new volumes are created, if it can take the task";
+        ANONYMOUS_OF "shoal.volume.anonymous-of" [Service] PLAIN Form("an earlier service's id"), "",
+            "a renamed service keeps that service's anonymous volumes";
         SEED "shoal.volume.seed" [Volume] PLAIN Form("an image with project files, or `none`"), "",
             "the volume stands for a [writable path of a project](../data/bind-mounts.md#from-a-laptop-or-ci)";
         MIGRATE_UNFINISHED "shoal.migrate.unfinished" [Service] PLAIN Form("`true`"), "", "its move is not finished";

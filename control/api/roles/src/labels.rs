@@ -1,6 +1,7 @@
 //! The labels that a deployer may set.
 use crate::{Refusal, STACK_LABEL, Scope, Verdict, admin_only, ensure};
 use shoal_labels::{Labels, *};
+use shoal_model::data::{AnonymousOwner, FORMER_OWNERS};
 
 /// What a deployer may do with a label that Shoal reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,7 +95,7 @@ pub fn label_class(name: &str) -> Option<LabelClass> {
         | MULTICAST
         | DISPOSABLE => LabelClass::Free,
         BACKUP_EXCLUDE => LabelClass::Kept,
-        CANARY_OF | VERSION_OF | NETWORK_OF => LabelClass::OwnName,
+        CANARY_OF | VERSION_OF | NETWORK_OF | ANONYMOUS_OF => LabelClass::OwnName,
         STANDBY | STANDBY_TAKEOVER | STANDBY_PAUSE | BACKUP | BACKUP_KEEP | MIGRATE_FROM => {
             LabelClass::Kept
         }
@@ -154,6 +155,11 @@ impl Scope<'_> {
         match label_class(name) {
             Some(LabelClass::Free | LabelClass::Kept) => Ok(()),
             Some(LabelClass::Admin) => Err(Refusal(refusal())),
+            Some(LabelClass::OwnName) if name == ANONYMOUS_OF => {
+                ensure(self.has_anonymous_volumes(value), || {
+                    format!("the label {name} must specify the id of a service of {stack}")
+                })
+            }
             // A short name falls back to a service outside any stack.
             Some(LabelClass::OwnName) => {
                 ensure(self.has(value, None) && self.has_service_named(value), || {
@@ -169,6 +175,18 @@ impl Scope<'_> {
                 None => ensure(!RESERVED.iter().any(|start| bare.starts_with(start)), refusal),
             },
         }
+    }
+
+    /// The volumes belong to the services that have them now, or else to the last one that had them.
+    fn has_anonymous_volumes(&self, owner: &str) -> bool {
+        let services = self.state.services.values();
+        let mut users =
+            services.filter(|service| AnonymousOwner::of(service).as_str() == owner).peekable();
+        if users.peek().is_some() {
+            return users.any(|service| self.has_service(service));
+        }
+        matches!(FORMER_OWNERS.get(self.state, owner),
+            Ok(Some(former)) if self.has(&former.service, former.stack.as_deref()))
     }
 
     /// All stacks share the names of routers, services and middlewares.

@@ -12,13 +12,11 @@
 //! | `sites` | which host paths keep their tasks, and which nodes have their data? |
 //! | `groups` | on which node do the services run that share data? |
 //! | `plan` | which mounts, labels and messages follow from that? |
-//! | `names` | what is the volume for a project path called? |
 #![forbid(unsafe_code)]
 
 mod consents;
 mod error;
 mod groups;
-mod names;
 mod plan;
 mod sites;
 mod specs;
@@ -29,6 +27,8 @@ mod survey;
 mod tests;
 
 pub use consents::Consents;
+use shoal_model::data::project_files as names;
+
 pub use error::PlanError;
 pub use plan::{Note, Plan, PlannedMount, Seed, ServiceChange, Weight, plan};
 pub use stack::{

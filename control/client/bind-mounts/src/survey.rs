@@ -4,10 +4,7 @@ use shoal_files::{PathKind, PathReport};
 use shoal_model::docker;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The id of a node.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct NodeId(pub String);
+pub use shoal_model::data::NodeId;
 
 pub(crate) type Nodes = BTreeSet<NodeId>;
 

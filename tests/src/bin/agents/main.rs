@@ -202,6 +202,7 @@ fn description(index: usize) -> NodeDescription {
         lost_anonymous_volumes: Vec::new(),
         copy_sequences: Default::default(),
         knows_binds: true,
+        knows_data_ids: true,
         network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),
         architecture: std::env::consts::ARCH.to_owned(),

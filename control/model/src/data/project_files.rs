@@ -4,10 +4,11 @@
 //! mounts a parent or a child of that path, or if the stack was removed in between.
 
 /// The longest name of a volume, less room for suffixes such as `.replaced-TIME`.
-pub(crate) const MAX_LENGTH: usize = 200;
+pub const MAX_LENGTH: usize = 200;
 const SET_ASIDE: [&str; 2] = [".replaced-20", ".standby-20"];
 
-pub(crate) fn volume(stack: &str, relative: &str) -> String {
+/// The volume for a path that is relative to the project.
+pub fn volume(stack: &str, relative: &str) -> String {
     let mut name = format!("{stack}_project-path");
     for part in relative.split('/').filter(|part| *part != ".") {
         name.push('.');
@@ -23,7 +24,7 @@ pub(crate) fn volume(stack: &str, relative: &str) -> String {
 }
 
 /// The path, relative to the project. `None` for any other volume.
-pub(crate) fn path(stack: &str, name: &str) -> Option<String> {
+pub fn path(stack: &str, name: &str) -> Option<String> {
     // Restores and takeovers set old content aside as `NAME.WORD-TIME`.
     if SET_ASIDE.iter().any(|word| name.contains(word)) {
         return None;
@@ -42,6 +43,10 @@ pub(crate) fn path(stack: &str, name: &str) -> Option<String> {
     }
     let path = shoal_common::clean_path(str::from_utf8(&path).ok()?);
     (volume(stack, &path) == name).then_some(path)
+}
+
+pub(super) fn is_name(name: &str) -> bool {
+    name.match_indices("_project-path").any(|(end, _)| path(&name[..end], name).is_some())
 }
 
 #[cfg(test)]
