@@ -16,7 +16,9 @@ mod tests;
 
 pub use dependencies::{create_dependency, dependency_error, find_dependency, update_dependency};
 pub use errors::{apply_error, invalid, not_found, out_of_sequence, refuse};
-pub use networks::{attached_network, create_network, network_name_taken, remove_network};
+pub use networks::{
+    attached_network, create_network, network_name_taken, remove_network, set_attachable,
+};
 pub use nodes::{check_node_removal, remove_node, update_node};
 pub use revision::keep_tasks_for_digest;
 pub use services::{new_service, remove_service, replace_service, service_at, updated_service};

@@ -97,6 +97,13 @@ pub enum ControlCall {
         /// Its name and options.
         request: Box<docker::NetworkCreateRequest>,
     },
+    /// Opens a network to standalone containers, or closes it to further ones.
+    SetAttachable {
+        /// Id of the network.
+        id: String,
+        /// The new setting.
+        attachable: bool,
+    },
     /// Removes an overlay network that is not in use.
     RemoveNetwork {
         /// Id of the network.

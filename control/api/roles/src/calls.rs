@@ -27,7 +27,7 @@ impl<'a> Scope<'a> {
             }
             ControlCall::RemoveService { id } => self.open_service(id).map(drop),
             ControlCall::CreateNetwork { request } => self.check_network(request),
-            ControlCall::RemoveNetwork { id } => {
+            ControlCall::RemoveNetwork { id } | ControlCall::SetAttachable { id, .. } => {
                 let network = self.state.networks.get(id);
                 let is_own = network.is_some_and(|it| self.has_network(it) && !it.ingress);
                 ensure(is_own, || "the network does not belong to the token's stacks".to_owned())

@@ -45,6 +45,21 @@ pub fn remove_network(
     Ok(vec![Change::Delete(ObjectKind::Network, id.to_owned())])
 }
 
+/// Opens a network to standalone containers, or closes it to further ones.
+pub fn set_attachable(
+    state: &State,
+    id: &str,
+    attachable: bool,
+) -> Result<Vec<Change>, ControlError> {
+    let network = state.networks.get(id).ok_or_else(|| not_found(ObjectKind::Network, id))?;
+    if network.ingress {
+        return Err(invalid("the ingress network cannot be attachable: it is for published ports"));
+    }
+    let mut network = network.clone();
+    network.spec.attachable = Some(attachable);
+    Ok(vec![Change::Put(Object::Network(Box::new(network)))])
+}
+
 fn check_unused(state: &State, id: &str, now: Timestamp) -> Result<(), ControlError> {
     let network = state.networks.get(id).ok_or_else(|| not_found(ObjectKind::Network, id))?;
     let publishes = |s: &&Service| network.ingress && !requested_ports(&s.spec).is_empty();

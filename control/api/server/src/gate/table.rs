@@ -116,6 +116,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET /networks/", Readers, Nothing, Networks),
     route("GET /networks/{}", Readers, Network, OneNetwork),
     route("POST /networks/create", Deployers, Nothing, All),
+    route("POST /shoal/networks/{}/attachable", Deployers, Network, All),
     route("DELETE /networks/{}", Deployers, Network, All),
     route("GET /secrets", Readers, Nothing, All),
     route("GET /secrets/{}", Readers, Secret, All),

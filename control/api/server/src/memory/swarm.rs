@@ -162,6 +162,9 @@ impl Swarm for MemorySwarm {
             ControlCall::CreateNetwork { request } => {
                 self.create("network", |state, id| calls::create_network(state, id, &request))
             }
+            ControlCall::SetAttachable { id, attachable } => {
+                self.change(|state| calls::set_attachable(state, &id, attachable))
+            }
             ControlCall::RemoveNetwork { id } => {
                 self.change(|state| calls::remove_network(state, &id, now()))
             }

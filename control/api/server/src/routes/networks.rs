@@ -43,6 +43,7 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/networks/{network}", get(inspect).delete(remove))
         .route("/networks/{network}/connect", post(connect))
         .route("/networks/{network}/disconnect", post(disconnect))
+        .route("/shoal/networks/{network}/attachable", post(set_attachable))
 }
 
 /// Waits until this node, if it is a manager, sees all acknowledged changes of the cluster. Without a
@@ -276,6 +277,20 @@ pub(super) fn is_for_cluster(
         }
         _ => false,
     })
+}
+
+async fn set_attachable(
+    State(ctx): State<ApiContext>,
+    limits: Limits,
+    Path(reference): Path<String>,
+    body: Body,
+) -> Answer {
+    let attachable = params::json(body).await?;
+    catch_up(&ctx).await?;
+    let id =
+        ctx.read(|state| lookup::network(state, &reference).map(|found| found.id.clone()))??;
+    limits.call(&ctx, ControlCall::SetAttachable { id, attachable }).await?;
+    Ok(done())
 }
 
 async fn remove(

@@ -283,6 +283,9 @@ impl Manager {
             ControlCall::CreateNetwork { request } => {
                 self.create_network(*request).await.map(Value::from)
             }
+            ControlCall::SetAttachable { id, attachable } => {
+                self.set_attachable(&id, attachable).await.map(done)
+            }
             ControlCall::RemoveNetwork { id } => self.remove_network(&id).await.map(done),
             ControlCall::CreateDependency { kind, spec } => {
                 self.create_dependency(kind, *spec).await.map(Value::from)

@@ -41,6 +41,16 @@ impl Manager {
         unreachable!("the last attempt returns")
     }
 
+    #[boxed]
+    pub(super) async fn set_attachable(
+        &self,
+        id: &str,
+        attachable: bool,
+    ) -> Result<(), ControlError> {
+        let changes = self.store().read(|state| calls::set_attachable(state, id, attachable))?;
+        self.store().propose(changes).await.map_err(from_store).map(drop)
+    }
+
     /// Removes a network that no service, no task and no rollback needs. Stopping tasks do not count
     /// as users: their nodes keep the network until they have ended. After the removal of the
     /// ingress network, nodes keep their addresses until another one is created.

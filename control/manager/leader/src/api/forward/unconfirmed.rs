@@ -84,6 +84,7 @@ fn outcome(state: &State, call: &Call, before: u64) -> Outcome {
             }
         }
         ControlCall::UpdateService { .. }
+        | ControlCall::SetAttachable { .. }
         | ControlCall::UpdateSwarm { .. }
         | ControlCall::UpdateNode { .. }
         | ControlCall::SetFormat(_)
