@@ -70,7 +70,20 @@ pub fn updated_service(
             refuse(ErrorKind::FailedPrecondition, text)
         })?
     };
+    let has_login = matches!(auth, RegistryAuth::New(_));
     auth.apply_to(present, &mut service);
+    // A CI job sends a new token with each deployment, which is no release to roll back.
+    if has_login
+        && service.spec == present.spec
+        && service.registry_auth != present.registry_auth
+        && present.previous_spec.is_some()
+    {
+        service.previous_spec.clone_from(&present.previous_spec);
+        service.previous_spec_version = present.previous_spec_version;
+        service.previous_image_id.clone_from(&present.previous_image_id);
+        // The earlier release may be from another registry, which must not get this login.
+        service.previous_registry_auth.clone_from(&present.previous_registry_auth);
+    }
     if service.spec.name != present.spec.name {
         let text = "renaming services is not supported";
         return Err(refuse(ErrorKind::Unimplemented, text));
