@@ -267,6 +267,15 @@ impl ImageDirectory {
         self.version_of(only).filter(|(_, proven)| *proven).map(|(v, _)| v.image.as_str())
     }
 
+    /// [`image_of`](Self::image_of), unless the `running` image got that name later. That happens
+    /// while the manager that loaded it is down, and a deployment must not return to the older one.
+    pub fn successor(&self, name: &str, running: Option<&str>) -> Option<&str> {
+        let proven = self.image_of(name)?;
+        let (_, versions) = self.names.range((name.to_owned(), String::new())..).next()?;
+        let mut newest_first = versions.keys().rev().map(|version| version.image.as_str());
+        newest_first.find(|image| *image == proven || Some(*image) == running)
+    }
+
     /// Whether any node has an image with this name.
     pub fn has_name(&self, name: &str) -> bool {
         let mut all = self.names.range((name.to_owned(), String::new())..);

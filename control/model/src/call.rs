@@ -87,6 +87,8 @@ pub enum ControlCall {
         #[serde(default)]
         auth: RegistryAuth,
     },
+    /// Reads the id of the loaded image for each name, or `null`, as a JSON list.
+    FindLoadedImages(Vec<crate::previews::ImageInUse>),
     /// Removes a service.
     RemoveService {
         /// Id of the service.

@@ -53,6 +53,7 @@ mod overlay;
 pub mod pointers;
 mod port_addresses;
 mod port_ranges;
+pub mod previews;
 mod privileges;
 mod progress;
 pub mod protection;

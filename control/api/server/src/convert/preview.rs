@@ -1,19 +1,28 @@
 //! What an update of a service would change. Pure.
 use super::canonical::{essence, move_networks};
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_decisions::uses_routing_mesh;
-use shoal_model::{State, comparable, docker, with_scaled_replicas};
+use shoal_model::{
+    State, docker,
+    previews::{Preview, Replaces, comparable_spec},
+    with_scaled_replicas,
+};
 use std::collections::BTreeSet;
 
-/// `Fields` has the paths of the fields that differ, without their values, which may be passwords.
-/// `Replaces` is `all` tasks, `none`, or those that are `misplaced` by the new placement.
-pub(crate) fn preview(state: &State, old: &docker::ServiceSpec, new: docker::ServiceSpec) -> Value {
+/// Finds the fields that differ, and the tasks that are replaced.
+pub(crate) fn preview(
+    state: &State,
+    old: &docker::ServiceSpec,
+    new: docker::ServiceSpec,
+) -> Preview {
     let new = with_scaled_replicas(Some(old), new);
     let moves_ingress = uses_routing_mesh(old) != uses_routing_mesh(&new);
     let [old, new] = [old.clone(), new].map(|mut spec| {
         move_networks(&mut spec);
-        let mut whole = comparable(json!(spec));
-        whole["TaskTemplate"] = essence(state, &spec);
+        let template = essence(state, &spec);
+        spec.task_template = None;
+        let mut whole = comparable_spec(&spec);
+        whole["TaskTemplate"] = template;
         whole
     });
     let mut fields = Vec::new();
@@ -22,11 +31,11 @@ pub(crate) fn preview(state: &State, old: &docker::ServiceSpec, new: docker::Ser
     let placement = below("TaskTemplate.Placement");
     let replaces = match moves_ingress || below("TaskTemplate") + below("EndpointSpec") > placement
     {
-        true => "all",
-        false if placement > 0 => "misplaced",
-        false => "none",
+        true => Replaces::All,
+        false if placement > 0 => Replaces::Misplaced,
+        false => Replaces::None,
     };
-    json!({ "Fields": fields, "Replaces": replaces })
+    Preview { fields, replaces, ..Preview::default() }
 }
 
 fn differences<'a>(path: &mut Vec<&'a str>, old: &'a Value, new: &'a Value, to: &mut Vec<String>) {

@@ -156,6 +156,9 @@ impl Swarm for MemorySwarm {
                     Ok(calls::replace_service(state, present, service))
                 })
             }
+            ControlCall::FindLoadedImages(images) => {
+                Ok(serde_json::json!(vec![(); images.len()]).to_string())
+            }
             ControlCall::RemoveService { id } => {
                 self.change(|state| calls::remove_service(state, &id))
             }

@@ -30,7 +30,11 @@ use shoal_images::Reference;
 use shoal_labels::{ALLOW_TO, CANARY_HEADER, WATCH};
 use shoal_model::{
     ControlCall, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions,
-    attachments, docker, gojson::Parsed, has_egress_policy, replicas_of, scaling_warnings,
+    attachments, docker,
+    gojson::Parsed,
+    has_egress_policy,
+    previews::{Preview, Replaces},
+    replicas_of, scaling_warnings,
 };
 use shoal_policy::Policy;
 use std::collections::{BTreeSet, HashMap};
@@ -345,7 +349,7 @@ async fn update(
         warnings.extend(changed_addresses(&present, &spec));
         warnings.extend(ctx.read(|state| {
             let warning = slow_start_warning(state, &id, &spec)?;
-            (preview_aligned(state, &present, spec.clone(), runs_image)["Replaces"] == "all")
+            (preview_aligned(state, &present, spec.clone(), runs_image).replaces == Replaces::All)
                 .then_some(warning)
         })?);
     } else if let Some(previous) =
@@ -414,11 +418,11 @@ fn preview_aligned(
     present: &docker::ServiceSpec,
     spec: docker::ServiceSpec,
     runs_image: bool,
-) -> serde_json::Value {
+) -> Preview {
     let mut changes = preview(state, present, spec.clone());
     if runs_image && let Some((_, unpinned)) = canonical::without_new_digest(state, present, &spec)
     {
-        changes["Replaces"] = preview(state, present, unpinned)["Replaces"].take();
+        changes.replaces = preview(state, present, unpinned).replaces;
     }
     changes
 }
@@ -434,7 +438,7 @@ async fn preview_update(
     node_networks::names_for_ids(&mut spec, &networks::predefined_ids(&ctx));
     let Aligned { present, runs_image, .. } = align(&ctx, cluster, &reference, &mut spec).await?;
     ctx.read(|state| protection::carry(state, Some(&present), &mut spec, Omission::Keeps))??;
-    Ok(ok(ctx.read(|state| preview_aligned(state, &present, spec, runs_image))?))
+    Ok(ok(json!(ctx.read(|state| preview_aligned(state, &present, spec, runs_image))?)))
 }
 
 async fn remove(

@@ -1,17 +1,23 @@
 //! Tells whether the cluster would accept a deployment, by making its changes in a copy of the state.
+mod images;
+
 use super::{methods::post, networks, ok, protection, services};
 use crate::{
+    cluster::Cluster,
     context::ApiContext,
-    convert::{canonical, node_networks, volume_options},
+    convert::{canonical, node_networks, preview::preview, volume_options},
     error::{Answer, ApiError},
     limits::Limits,
     params,
 };
-use axum::{Router, body::Body, extract};
-use serde::Deserialize;
+use axum::{Extension, Router, body::Body, extract};
+use images::Draft;
 use serde_json::json;
 use shoal_decisions::protection::Omission;
-use shoal_model::{ControlCall, DependencyKind, DependencySpec, RegistryAuth, State, docker};
+use shoal_model::{
+    ControlCall, DependencyKind, RegistryAuth, State, docker,
+    previews::{Deployment, Preview},
+};
 use tokio::{sync::Mutex, task::spawn_blocking};
 
 /// Begins the error for a deployment with problems. Clients tell it by that from a failed check.
@@ -28,23 +34,10 @@ pub(super) fn routes() -> Router<ApiContext> {
     Router::new().route("/shoal/services/check", post(check))
 }
 
-/// The changes, in the order in which they are made.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Deployment {
-    secrets: Vec<DependencySpec>,
-    configs: Vec<DependencySpec>,
-    /// Names of services.
-    removed: Vec<String>,
-    networks: Vec<docker::NetworkCreateRequest>,
-    /// Created or updated, by their names. They refer to secrets and configs by name, too.
-    services: Vec<docker::ServiceSpec>,
-    with_registry_auth: bool,
-}
-
 async fn check(
     extract::State(ctx): extract::State<ApiContext>,
     limits: Limits,
+    cluster: Option<Extension<Cluster>>,
     body: Body,
 ) -> Answer {
     let deployment: Deployment = params::json(body).await?;
@@ -55,12 +48,19 @@ async fn check(
     }
     ctx.swarm.catch_up().await?;
     let turn = ONE_COPY.lock().await;
-    let rehearse = move || {
-        let _turn = turn;
-        let copy = ctx.read(State::clone)?;
-        Rehearsal { ctx, limits, copy, problems: Vec::new(), messages: Vec::new() }.run(deployment)
+    let rehearse = {
+        let ctx = ctx.clone();
+        move || {
+            let _turn = turn;
+            let copy = ctx.read(State::clone)?;
+            Rehearsal { ctx, limits, copy, problems: Vec::new(), drafts: Vec::new() }
+                .run(deployment)
+        }
     };
-    Ok(ok(json!({ "Warnings": spawn_blocking(rehearse).await?? })))
+    let drafts = spawn_blocking(rehearse).await??;
+    let previews = images::complete(&ctx, cluster.as_deref(), drafts).await?;
+    let warnings = Vec::from_iter(previews.values().flat_map(|preview| &preview.messages));
+    Ok(ok(json!({ "Warnings": warnings, "Services": previews })))
 }
 
 struct Rehearsal {
@@ -68,12 +68,11 @@ struct Rehearsal {
     limits: Limits,
     copy: State,
     problems: Vec<ApiError>,
-    /// What the deployment will say about standbys and backups.
-    messages: Vec<String>,
+    drafts: Vec<Draft>,
 }
 
 impl Rehearsal {
-    fn run(mut self, deployment: Deployment) -> Result<Vec<String>, ApiError> {
+    fn run(mut self, deployment: Deployment) -> Result<Vec<Draft>, ApiError> {
         let secrets = deployment.secrets.into_iter().map(|it| (DependencyKind::Secret, it));
         let configs = deployment.configs.into_iter().map(|it| (DependencyKind::Config, it));
         for (kind, spec) in secrets.chain(configs) {
@@ -94,9 +93,15 @@ impl Rehearsal {
         self.verdict()?;
         for spec in deployment.services {
             let what = format!("service {}", spec.name.as_deref().unwrap_or_default());
-            self.attempt(&what, |it| it.service(spec, deployment.with_registry_auth));
+            let login = spec.name.as_ref().and_then(|name| deployment.logins.get(name));
+            let auth = match login {
+                Some(login) => RegistryAuth::New(login.clone().into_bytes().into()),
+                None if deployment.with_registry_auth => RegistryAuth::New(Vec::new().into()),
+                None => RegistryAuth::Present,
+            };
+            self.attempt(&what, |it| it.service(spec, auth));
         }
-        self.verdict().map(|()| self.messages)
+        self.verdict().map(|()| self.drafts)
     }
 
     fn attempt(&mut self, what: &str, change: impl FnOnce(&mut Self) -> Result<(), ApiError>) {
@@ -140,31 +145,58 @@ impl Rehearsal {
         Ok(())
     }
 
-    fn service(&mut self, spec: docker::ServiceSpec, has_login: bool) -> Result<(), ApiError> {
+    fn service(&mut self, spec: docker::ServiceSpec, auth: RegistryAuth) -> Result<(), ApiError> {
         let mut spec = Box::new(services::canonical_and_checked(spec)?);
         node_networks::names_for_ids(&mut spec, &networks::predefined_ids(&self.ctx));
         self.set_file_ids(&mut spec);
-        let auth =
-            if has_login { RegistryAuth::New(Vec::new().into()) } else { RegistryAuth::Present };
-        let id = self.id_of(spec.name.as_deref().unwrap_or_default());
-        let present = id.and_then(|id| self.copy.services.get(&id));
+        let name = spec.name.clone().unwrap_or_default();
+        let container = spec.task_template.as_ref().and_then(|task| task.container_spec.as_ref());
+        let image = container.and_then(|container| container.image.clone()).unwrap_or_default();
+        let present = self.id_of(&name).and_then(|id| self.copy.services.get(&id));
         let before = present.map(|service| &service.spec);
-        self.messages.extend(protection::carry(&self.copy, before, &mut spec, Omission::Keeps)?);
+        let messages = protection::carry(&self.copy, before, &mut spec, Omission::Keeps)?;
         let Some(present) = present else {
+            let preview = Preview { messages, ..Preview::default() };
+            self.drafts.push(Draft { name, image, preview, ..Draft::default() });
             return self.call(ControlCall::CreateService { spec, auth });
         };
         volume_options::restore(&mut spec, &present.spec);
-        canonical::keep_tasks(&self.copy, &present.spec, &mut spec);
+        let changes = Preview {
+            has_new_login: matches!(&auth, RegistryAuth::New(login)
+                if !login.bytes().is_empty() && present.registry_auth.as_ref() != Some(login)),
+            running_image: present.image_id.clone(),
+            messages,
+            ..preview(&self.copy, &present.spec, (*spec).clone())
+        };
+        let is_unchanged = changes.fields.is_empty();
+        let mut draft = Draft {
+            name,
+            service_id: Some(present.id.clone()),
+            image,
+            preview: changes,
+            replaces_without_digest: None,
+        };
+        if is_unchanged {
+            spec.task_template.clone_from(&present.spec.task_template);
+        } else {
+            let unpinned = canonical::without_new_digest(&self.copy, &present.spec, &spec);
+            draft.replaces_without_digest =
+                unpinned.map(|(_, spec)| preview(&self.copy, &present.spec, spec).replaces);
+            canonical::keep_tasks(&self.copy, &present.spec, &mut spec);
+        }
+        self.drafts.push(draft);
         let id = present.id.clone();
         let version = present.meta.version;
-        self.call(ControlCall::UpdateService {
+        let call = ControlCall::UpdateService {
             id,
             version,
             spec,
             rollback: false,
             runs_image: false,
             auth,
-        })
+        };
+        // An unchanged service may still be restarted, which the token has to allow.
+        if is_unchanged { self.limits.check_in(&self.copy, &call) } else { self.call(call) }
     }
 
     /// The client cannot know the ids of the secrets and configs that only the copy has.

@@ -279,6 +279,9 @@ impl Manager {
                 .update_service_with(&id, version, *spec, rollback, runs_image, auth)
                 .await
                 .map(done),
+            ControlCall::FindLoadedImages(images) => {
+                Ok(Value::from(self.term()?.image_sources.loaded(&images)).to_string().into())
+            }
             ControlCall::RemoveService { id } => self.remove_service(&id).await.map(done),
             ControlCall::CreateNetwork { request } => {
                 self.create_network(*request).await.map(Value::from)

@@ -11,7 +11,9 @@ use shoal_common::boxed;
 use shoal_decisions::{HeldImage, ImageDirectory};
 use shoal_identity::{Members, MembershipStatus, Peer};
 use shoal_images::Reference;
-use shoal_model::{ClusterStatus, Holdings, Node, Role, Service, State, docker};
+use shoal_model::{
+    ClusterStatus, Holdings, Node, Role, Service, State, docker, previews::ImageInUse,
+};
 use shoal_rpc::{
     ImageMessage, ImageSource, MemberReply, MemberRequest, ReleaseReply, ReleaseRequest,
     image_message::Kind, images_server::Images,
@@ -45,6 +47,16 @@ impl ImageSources {
     /// The image that a name (in normal form) refers to, according to the managers' nodes.
     pub(crate) fn image_of(&self, name: &str) -> Option<String> {
         self.streams().directory.image_of(name).map(str::to_owned)
+    }
+
+    /// The loaded image that a deployment should give to each service.
+    pub(crate) fn loaded(&self, images: &[ImageInUse]) -> Vec<Option<String>> {
+        let find = |image: &ImageInUse| {
+            let tag = Reference::parse(&image.name).ok().filter(|name| name.digest.is_none())?;
+            let running = image.running.as_deref();
+            self.streams().directory.successor(&tag.to_string(), running).map(str::to_owned)
+        };
+        images.iter().map(find).collect()
     }
 
     /// Adds the findings about the nodes' images to a status.

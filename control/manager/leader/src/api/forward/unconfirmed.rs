@@ -85,6 +85,7 @@ fn outcome(state: &State, call: &Call, before: u64) -> Outcome {
         }
         ControlCall::UpdateService { .. }
         | ControlCall::SetAttachable { .. }
+        | ControlCall::FindLoadedImages(_)
         | ControlCall::UpdateSwarm { .. }
         | ControlCall::UpdateNode { .. }
         | ControlCall::SetFormat(_)
