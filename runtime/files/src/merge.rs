@@ -9,14 +9,20 @@ use std::io;
 
 /// What a deployment would do to a volume.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[serde(rename_all = "PascalCase", default)]
 pub struct MergeSummary {
     /// The number of entries that it creates or changes.
     pub written: usize,
-    /// The number of files that it removes.
+    /// The number of files that it removes unasked, which only a node with Shoal 0.5 does.
     pub removed: usize,
     /// Paths that were changed both in the project and by a task.
     pub conflicts: Vec<String>,
+    /// Files that were sent before, and that the project now lacks.
+    pub lacking: Vec<String>,
+    /// Files that a task has changed, and that stay as they are.
+    pub rewritten: Vec<String>,
+    /// Edits that cannot arrive, because the tasks use a host path.
+    pub unsent: Vec<String>,
 }
 
 #[derive(PartialEq, Debug)]
@@ -48,15 +54,9 @@ impl Merge {
     /// `look` returns what the volume has at a path.
     pub(crate) fn of(
         base: &Tree,
-        new: &Tree,
+        new: Tree,
         look: impl Fn(&str) -> io::Result<Option<Entry>>,
     ) -> io::Result<Merge> {
-        let mut new = new.clone();
-        // A checkout that lacks the data must not delete the data that another checkout has sent.
-        if new.is_placeholder() && !base.is_placeholder() {
-            tracing::debug!("the project has no files for the volume, so none are removed");
-            new.0.extend(base.0.clone());
-        }
         let mut merge = Merge::default();
         for (path, old) in base.0.iter().rev().filter(|(path, _)| !new.0.contains_key(*path)) {
             match look(path)? {
@@ -106,6 +106,7 @@ impl Merge {
             written: self.steps.len() - removals.count(),
             removed: files.count(),
             conflicts: self.conflicts.clone(),
+            ..MergeSummary::default()
         }
     }
 }
@@ -147,7 +148,7 @@ mod tests {
         fn no_write_of_a_task_is_lost_and_each_edit_arrives_or_conflicts(
             base in trees(), new in trees(), current in trees()
         ) {
-            let merge = Merge::of(&base, &new, |path| Ok(current.0.get(path).cloned())).unwrap();
+            let merge = Merge::of(&base, new.clone(), |path| Ok(current.0.get(path).cloned())).unwrap();
             let mut after = current.clone();
             for step in merge.steps {
                 match step.action {

@@ -60,6 +60,8 @@ pub struct PathReport {
     pub digest: Option<String>,
     /// Whether the path is on a network file system.
     pub is_shared: bool,
+    /// The number of its files, up to a limit, without placeholders and READMEs.
+    pub files: Option<u64>,
 }
 
 impl PathKind {
@@ -97,6 +99,32 @@ impl PathReport {
     /// Describes a path without its digest.
     pub fn of(path: &Path) -> PathReport {
         PathReport { kind: PathKind::of(path), identity: FileIdentity::of(path), ..Self::default() }
+    }
+
+    /// Counts [`PathReport::files`]. `None` if they cannot be read.
+    pub fn files_in(path: &Path) -> Option<u64> {
+        if !path.is_dir() {
+            return path.try_exists().ok().map(u64::from);
+        }
+        let mut open = vec![path.to_owned()];
+        let mut files = 0;
+        let mut seen = 0;
+        while let Some(directory) = open.pop() {
+            for entry in fs::read_dir(directory).ok()? {
+                let entry = entry.ok()?;
+                seen += 1;
+                if seen == COMPARED.entries {
+                    return Some(seen);
+                }
+                let is_readme = entry.file_name().as_encoded_bytes().starts_with(b"README");
+                if entry.file_type().ok()?.is_dir() {
+                    open.push(entry.path());
+                } else if !is_readme && !is_placeholder(&entry.path()) {
+                    files += 1;
+                }
+            }
+        }
+        Some(files)
     }
 
     /// The digest of a small file or directory.

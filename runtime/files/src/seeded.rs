@@ -8,14 +8,14 @@ mod directory;
 mod tests;
 
 use crate::{
-    Budget, MergeSummary, ScanError,
+    Budget, MergeSummary, ScanError, SentFiles, Settlement,
     merge::{Action, Merge, Step},
     scan,
     tree::{Entry, ROOT, Tree, on_disk},
 };
-use directory::Directory;
+pub(crate) use directory::Directory;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, io, path::Path};
+use std::{collections::BTreeMap, fs::File, io, path::Path};
 
 const RECORD: &str = "seed.json";
 /// New files are written here, and get their names only when they are on the disk.
@@ -44,7 +44,8 @@ pub enum SeedError {
 
 #[derive(Default, Serialize, Deserialize)]
 struct Record {
-    base: Tree,
+    #[serde(flatten)]
+    sent: SentFiles,
     /// The last seed of each service. A task that merely restarts then does not undo the newer seed
     /// of another service.
     applied: BTreeMap<String, String>,
@@ -57,6 +58,14 @@ pub struct SeededVolume {
 }
 
 impl SeededVolume {
+    /// Waits until nobody else changes the volume, and keeps them out while the result is open.
+    pub fn lock(path: &Path) -> io::Result<File> {
+        // No container can lock the directory above the data.
+        let turn = File::open(path.join(".."))?;
+        turn.lock()?;
+        Ok(turn)
+    }
+
     /// Opens the volume whose data is at this path.
     pub fn open(path: &Path) -> Result<SeededVolume, SeedError> {
         let mut has_content = false;
@@ -84,11 +93,16 @@ impl SeededVolume {
 
     /// What [`SeededVolume::apply`] would do with these files.
     pub fn preview(&self, new: &Tree) -> Result<MergeSummary, SeedError> {
-        Ok(self.merge(new)?.summary())
+        Ok(self.record.sent.preview(new, |path| self.directory.look(path))?)
     }
 
-    fn merge(&self, new: &Tree) -> io::Result<Merge> {
-        Merge::of(&self.record.base, new, |path| self.directory.look(path))
+    /// Records which files stay, and which ones the next task with that seed deletes.
+    pub fn settle(&mut self, settlement: &Settlement) -> Result<(), SeedError> {
+        self.record.sent.settle(settlement);
+        if !settlement.delete.is_empty() {
+            self.record.applied.retain(|_, seed| *seed != settlement.seed);
+        }
+        self.store(self.directory.fresh_directory(STAGE)?)
     }
 
     /// Merges the files at `source` into the volume. Returns the paths that keep a task's version
@@ -100,7 +114,8 @@ impl SeededVolume {
         source: &Path,
     ) -> Result<Vec<String>, SeedError> {
         let new = scan(source, &mut Budget::default())?;
-        let Merge { steps, mut conflicts, mut base } = self.merge(&new)?;
+        let Merge { steps, mut conflicts, base } =
+            self.record.sent.merge(Some(seed), &new, |path| self.directory.look(path))?;
         let syncs_each = steps.len() <= MAX_SINGLE_SYNCS;
         let stage = self.directory.fresh_directory(STAGE)?;
         for (index, step) in steps.iter().enumerate() {
@@ -128,24 +143,21 @@ impl SeededVolume {
         if !syncs_each {
             self.directory.sync_file_system()?;
         }
-        // The next deployment has to find these conflicts again.
-        for path in &conflicts {
-            match self.record.base.0.get(path) {
-                Some(old) => base.0.insert(path.clone(), old.clone()),
-                None => base.0.remove(path),
-            };
-        }
-        self.record.base = base;
+        self.record.sent.advance(seed, base, &conflicts);
         if conflicts.is_empty() {
             self.record.applied.insert(service.to_owned(), seed.to_owned());
         } else {
             self.record.applied.remove(service);
         }
+        self.store(stage)?;
+        Ok(conflicts)
+    }
+
+    fn store(&self, stage: Directory) -> Result<(), SeedError> {
         stage.write(RECORD, &serde_json::to_vec(&self.record)?)?;
         self.directory.take(&stage, RECORD, RECORD, true)?;
         self.directory.sync_parent(RECORD)?;
-        stage.delete()?;
-        Ok(conflicts)
+        Ok(stage.delete()?)
     }
 
     /// Creates the directories of a mount's path that do not exist, as Docker does on a host.

@@ -67,6 +67,13 @@ impl Tree {
         hex::encode(Sha256::digest(text))
     }
 
+    /// Adds or replaces a file.
+    pub fn insert_file(&mut self, path: &str, bytes: &[u8]) {
+        let digest = hex::encode(Sha256::digest(bytes));
+        let content = Content::File { size: bytes.len() as u64, digest };
+        self.0.insert(path.to_owned(), Entry { content, mode: 0o644, owner: Owner::default() });
+    }
+
     /// The number of files and links.
     pub fn files(&self) -> usize {
         self.0.values().filter(|entry| !entry.is_directory()).count()

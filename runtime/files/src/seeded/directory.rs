@@ -18,7 +18,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub(super) struct Directory {
+pub(crate) struct Directory {
     path: PathBuf,
     handle: File,
 }
@@ -30,7 +30,7 @@ struct Place<'a> {
 }
 
 impl Directory {
-    pub(super) fn open(path: &Path) -> io::Result<Directory> {
+    pub(crate) fn open(path: &Path) -> io::Result<Directory> {
         Ok(Directory { path: path.to_owned(), handle: File::open(path)? })
     }
 
@@ -51,7 +51,7 @@ impl Directory {
     }
 
     /// What is at a path.
-    pub(super) fn look(&self, path: &str) -> io::Result<Option<Entry>> {
+    pub(crate) fn look(&self, path: &str) -> io::Result<Option<Entry>> {
         let found = match self.resolve(path, OFlags::PATH) {
             Err(Errno::NOENT | Errno::NOTDIR) => return Ok(None),
             Err(Errno::LOOP) => {

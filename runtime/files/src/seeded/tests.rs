@@ -34,6 +34,20 @@ impl Deployed {
         fs::read_to_string(self.remote(path)).unwrap()
     }
 
+    fn lacking(&self) -> Vec<String> {
+        let tree = scan(self.project.path(), &mut Budget::default()).unwrap();
+        SeededVolume::open(self.volume.path()).unwrap().preview(&tree).unwrap().lacking
+    }
+
+    fn settle(&self, settlement: &Settlement) {
+        SeededVolume::open(self.volume.path()).unwrap().settle(settlement).unwrap();
+    }
+
+    fn allow_deletions(&self, seed: &str) {
+        let delete = self.lacking().into_iter().collect();
+        self.settle(&Settlement { seed: seed.into(), delete, ..Settlement::default() });
+    }
+
     fn deploy(&self) -> Vec<String> {
         let mut volume = SeededVolume::open(self.volume.path()).unwrap();
         volume.apply("web", "seed", self.project.path()).unwrap()
@@ -47,6 +61,7 @@ fn edits_modes_and_deletions_arrive_beside_what_a_task_wrote() {
     fs::write(it.local("a.conf"), "a2").unwrap();
     fs::set_permissions(it.local("a.conf"), fs::Permissions::from_mode(0o750)).unwrap();
     fs::remove_dir_all(it.local("sub")).unwrap();
+    it.allow_deletions("seed");
     assert!(it.deploy().is_empty());
     assert_eq!([it.read("a.conf"), it.read("sub/row")], ["a2", "task"]);
     assert_eq!(it.remote("a.conf").metadata().unwrap().permissions().mode() & 0o777, 0o750);
@@ -93,6 +108,7 @@ fn a_file_and_a_directory_can_replace_each_other() {
     fs::rename(it.local("sub"), it.local("was-sub")).unwrap();
     fs::rename(it.local("a.conf"), it.local("sub")).unwrap();
     fs::rename(it.local("was-sub"), it.local("a.conf")).unwrap();
+    it.allow_deletions("seed");
     assert!(it.deploy().is_empty());
     assert_eq!([it.read("sub"), it.read("a.conf/b.conf")], ["a1", "b1"]);
 }
@@ -102,4 +118,43 @@ fn a_restored_archive_with_another_layout_is_not_taken_for_an_empty_volume() {
     let volume = TempDir::new().unwrap();
     fs::write(volume.path().join("PG_VERSION"), "17").unwrap();
     assert!(matches!(SeededVolume::open(volume.path()), Err(SeedError::Layout)));
+}
+
+#[test]
+fn no_file_is_deleted_or_emptied_without_consent_for_that_seed() {
+    let project = Deployed::new();
+    fs::create_dir(project.local("sub/empty")).unwrap();
+    project.deploy();
+    fs::remove_dir_all(project.local("sub")).unwrap();
+    fs::write(project.local("a.conf"), "").unwrap();
+    project.allow_deletions("another seed");
+    assert!(project.deploy().is_empty());
+    assert_eq!([project.read("a.conf"), project.read("sub/b.conf")], ["a1", "b1"]);
+    assert!(project.remote("sub/empty").is_dir());
+    assert_eq!(project.lacking(), ["content/a.conf", "content/sub/b.conf"]);
+}
+
+#[test]
+fn a_kept_file_is_not_asked_about_again_after_a_full_checkout_has_deployed() {
+    let project = Deployed::new();
+    fs::remove_file(project.local("a.conf")).unwrap();
+    let keep = project.lacking().into_iter().collect();
+    project.settle(&Settlement { keep, ..Settlement::default() });
+    project.deploy();
+    fs::write(project.local("a.conf"), "a2").unwrap();
+    assert!(project.deploy().is_empty());
+    fs::remove_file(project.local("a.conf")).unwrap();
+    assert!(project.lacking().is_empty());
+    project.deploy();
+    assert_eq!(project.read("a.conf"), "a2");
+}
+
+#[test]
+fn a_record_without_decisions_opens() {
+    let project = Deployed::new();
+    let base = scan(project.project.path(), &mut Budget::default()).unwrap();
+    let record = serde_json::json!({ "base": base, "applied": { "web": "seed" } });
+    fs::write(project.volume.path().join(RECORD), record.to_string()).unwrap();
+    fs::remove_file(project.local("a.conf")).unwrap();
+    assert_eq!(project.lacking(), ["content/a.conf"]);
 }

@@ -14,7 +14,7 @@ use shoal_model::{
     docker,
 };
 use shoal_volumes::Volumes;
-use std::{fs::File, future::ready, sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
 
 /// The leader learns of a new image a moment after its manager has it.
@@ -135,9 +135,8 @@ impl Seeding {
 
     fn apply(&self, store: &ImageStore, image: Option<Image>) -> anyhow::Result<()> {
         let path = self.volumes.content(&self.volume)?;
-        // Tasks that share the volume start together. No container can lock the directory above it.
-        let turn = File::open(path.join(".."))?;
-        turn.lock()?;
+        // Tasks that share the volume start together.
+        let _turn = SeededVolume::lock(&path)?;
         let mut volume = SeededVolume::open(&path)?;
         if let Some((image, seed)) = image.zip(self.seed.as_ref()) {
             // The name depends on the volume alone, so the next attempt cleans up after a crash.
