@@ -2,10 +2,13 @@
 //!
 //! The table is pinned, so that connections outlive the daemon. [`moving`] changes its size.
 mod former;
+mod listing;
 mod moving;
 mod sweeper;
 
 pub(crate) use former::{add_interfaces, keep_for_earlier, share};
+pub use listing::{FlowKind, TrackedFlow};
+pub(crate) use listing::{datagram_vips, tracked};
 pub(crate) use moving::{Step, provide};
 pub use sweeper::FlowSweeper;
 

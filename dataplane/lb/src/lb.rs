@@ -678,6 +678,22 @@ impl Lb {
         flows::usage(&self.dir, &self.flows)
     }
 
+    /// Lists the connections in that table.
+    ///
+    /// # Errors
+    /// When a map cannot be read.
+    pub fn tracked_flows(&self) -> Result<Vec<flows::TrackedFlow>, LbError> {
+        flows::tracked(&self.dir)
+    }
+
+    /// The VIPs to which unconnected UDP sockets have sent, by the sockets' cookies.
+    ///
+    /// # Errors
+    /// When the map cannot be read.
+    pub fn datagram_vips(&self) -> Result<BTreeMap<u64, Vec<SocketAddr>>, LbError> {
+        flows::datagram_vips(&self.dir)
+    }
+
     /// Prepares for the next daemon, which may be of the version before. Its overlay engine may not
     /// know [labels](shoal_maps::Label), and it looks for open connections in another directory.
     ///

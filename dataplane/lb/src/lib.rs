@@ -75,7 +75,9 @@ pub use direct::{DirectTable, Hop};
 pub use error::{LbError, TableError};
 pub use events::{Event, EventSource, Events, monotonic_now};
 pub use firewall::{has_kill_switch, probe_firewall};
-pub use flows::{FlowSettings, FlowSweeper, FlowTimeout, FlowUsage, parse_flows};
+pub use flows::{
+    FlowKind, FlowSettings, FlowSweeper, FlowTimeout, FlowUsage, TrackedFlow, parse_flows,
+};
 pub use groups::ProgramGroup;
 pub use heap::trim_heap;
 pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, problems};

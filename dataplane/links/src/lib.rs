@@ -63,8 +63,8 @@ pub use offload::turn_off_lro;
 pub use packet_address::packet_address;
 pub use routes::{HostRoute, HostRoutes, RouteSource, Routes, is_routed, route_of_host, route_to};
 pub use sockets::{
-    Connected, Established, Listener, Transport, connecting, destroy_sockets, established,
-    listeners,
+    Connected, Established, Listener, RecentSocket, Transport, connecting, destroy_sockets,
+    established, listeners, visit_recent_sockets,
 };
 pub use sysctl::has_ipv6;
 pub use veth::{

@@ -2,6 +2,9 @@
 //! of a process then fails at once. Otherwise the process would wait until TCP gives up, a quarter
 //! of an hour later. The same interface tells what connections a namespace has.
 mod mptcp;
+mod recent;
+
+pub use recent::{RecentSocket, visit_recent_sockets};
 
 use crate::LinksError;
 use netlink_packet_core::{

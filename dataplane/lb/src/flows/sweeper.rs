@@ -16,7 +16,7 @@ use std::{
 const UDP: u8 = 17;
 const BPF_NOEXIST: u64 = 1;
 /// Name of the map with the backends of unconnected UDP sockets.
-const UDP_FORWARD: &str = "UDP_FORWARD";
+pub(super) const UDP_FORWARD: &str = "UDP_FORWARD";
 /// A table is crowded if more than one of this many entries is in use.
 const CROWDED: usize = 2;
 /// Idle timeout of an ended connection in a crowded table, ns. The time of a flow's last packet is
