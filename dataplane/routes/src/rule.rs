@@ -93,6 +93,14 @@ impl Rule {
         self.tree.leaves().into_iter().filter(|(_, not)| !not).filter_map(|(test, _)| test.host())
     }
 
+    /// The paths and prefixes that it names and does not exclude.
+    pub(crate) fn literal_paths(&self) -> impl Iterator<Item = &str> {
+        self.tree.leaves().into_iter().filter_map(|leaf| match leaf {
+            (Test::Path(Text::Is(path) | Text::Starts(path)), false) => Some(path.as_str()),
+            _ => None,
+        })
+    }
+
     /// Whether it looks at the path.
     pub(crate) fn tests_paths(&self) -> bool {
         self.tree.leaves().iter().any(|(test, _)| matches!(test, Test::Path(_)))

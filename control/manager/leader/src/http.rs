@@ -29,6 +29,7 @@ mod stored;
 mod tests;
 
 pub(crate) use calls::{check_service, check_unused};
+pub(crate) use services::routes_of;
 
 use parking_lot::Mutex;
 use shoal_model::{NodeState, State};

@@ -7,6 +7,11 @@ use shoal_model::{Change, ControlCall, ControlError, DataFormat, Object, ObjectK
 use std::sync::Arc;
 
 impl Manager {
+    /// The routes that the HTTP proxy would have in a copy of the state.
+    pub fn rehearse_routes(copy: &State) -> shoal_routes::RouteTable {
+        crate::http::routes_of(copy)
+    }
+
     /// Makes a call's change in `copy` alone, or rejects it as the leader would.
     pub fn rehearse(&self, copy: &mut State, call: ControlCall) -> Result<(), ControlError> {
         if migrates_for(copy, &call) {

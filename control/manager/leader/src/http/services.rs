@@ -91,6 +91,14 @@ impl Labelled {
     }
 }
 
+/// The routes of any state. There are none while the proxy is off.
+pub(crate) fn routes_of(state: &State) -> RouteTable {
+    match super::stored::settings(state) {
+        Some(settings) => Sources::of(state, settings).routes(),
+        None => RouteTable::default(),
+    }
+}
+
 /// Refuses a host of another stack, if hosts are exclusive. `id` is the service's, if it exists.
 pub(super) fn check_hosts(
     state: &State,
