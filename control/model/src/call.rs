@@ -56,6 +56,8 @@ pub enum ControlCall {
     Alert(crate::alerts::AlertCall),
     /// Reads or changes the floating addresses.
     Address(crate::floating::AddressCall),
+    /// Takes, uses or releases a stack's lease.
+    Stack(crate::stacks::StackCall),
     /// Adds or removes a token.
     Token(crate::access::TokenCall),
     /// Reads or changes the HTTP proxy.

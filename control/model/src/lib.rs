@@ -64,6 +64,7 @@ mod scaling;
 pub mod scrapes;
 mod shared;
 mod sharing;
+pub mod stacks;
 pub mod standby;
 mod state;
 mod table_list;

@@ -128,6 +128,10 @@ impl Swarm for MemorySwarm {
                 ErrorKind::FailedPrecondition,
                 "no host of a cluster in memory fails",
             )),
+            ControlCall::Stack(_) => Err(ControlError::new(
+                ErrorKind::Unimplemented,
+                "a cluster in memory keeps no histories",
+            )),
             ControlCall::Token(call) => {
                 let mut inner = self.manager()?;
                 let migration = inner.state.migration(shoal_model::DataFormat::V7);

@@ -251,6 +251,8 @@ impl Manager {
                     self.store().read(crate::leader::format::check_return)?;
                     let forget = |state: &_| Ok(shoal_roles::forget_removed_tokens(state));
                     crate::edit::records(self.store(), forget).await?;
+                    let forget = |state: &_| Ok(shoal_model::stacks::forget_all(state));
+                    crate::edit::records(self.store(), forget).await?;
                 }
                 self.store().set_format(to).await.map(done).map_err(from_store)
             }
@@ -265,6 +267,7 @@ impl Manager {
             ControlCall::Standby(_)
             | ControlCall::Backup(_)
             | ControlCall::Alert(_)
+            | ControlCall::Stack(_)
             | ControlCall::Address(_) => self.call_feature(call).await.map(Value::from),
             ControlCall::Token(call) => {
                 let step =

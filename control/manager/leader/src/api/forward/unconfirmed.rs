@@ -72,6 +72,8 @@ fn outcome(state: &State, call: &Call, before: u64) -> Outcome {
         ControlCall::CreateDependency { kind, spec } => {
             created(state.dependency_named(*kind, &spec.name).map(|d| (&d.id, d.meta.version)))
         }
+        // The leader recognises a repeated call itself.
+        ControlCall::Stack(_) => Outcome::NotDone,
         ControlCall::RemoveNode { .. }
         | ControlCall::RemoveService { .. }
         | ControlCall::RemoveNetwork { .. }
