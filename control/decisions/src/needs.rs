@@ -22,6 +22,8 @@ pub struct Needs {
     /// Ids of the services that keep their anonymous volumes.
     anonymous_owners: BTreeSet<String>,
     images: BTreeSet<String>,
+    /// A stack's history is unreadable, so it may need any image.
+    has_all_images: bool,
 }
 
 /// What the cluster's services need on this node. Placement is ignored, because the node may have
@@ -44,6 +46,10 @@ pub fn needs(state: &State, node_id: &str) -> Needs {
         if anonymous::are_kept(service) {
             needs.anonymous_owners.insert(service.id.clone());
         }
+    }
+    match shoal_model::stacks::retained_images(state) {
+        Ok(images) => needs.images.extend(images),
+        Err(_) => needs.has_all_images = true,
     }
     // A task may be older than both specifications.
     for task in state.tasks_of_node(node_id).filter(|task| !task.status.state.is_terminal()) {
@@ -74,6 +80,9 @@ impl Needs {
 
     /// Whether the image with this name or id is needed. A service may name the start of an id.
     pub fn has_image(&self, name: &str) -> bool {
+        if self.has_all_images {
+            return true;
+        }
         let Some(digits) = name.strip_prefix("sha256:") else { return self.images.contains(name) };
         let mut starts = (1..=digits.len()).filter_map(|length| digits.get(..length));
         starts.any(|start| {
