@@ -78,8 +78,13 @@ impl Client {
 
     /// A client whose requests about containers and execs a manager passes on to this node.
     pub(crate) fn at_node(&self, id: &str) -> CliResult<Client> {
+        self.with_header("shoal-node", id)
+    }
+
+    /// A client that sends this header with each request. The value comes from the daemon.
+    pub(crate) fn with_header(&self, name: &'static str, value: &str) -> CliResult<Client> {
         let mut client = self.clone();
-        client.headers.insert("shoal-node", id.parse().map_err(CliError::bad_response)?);
+        client.headers.insert(name, value.parse().map_err(CliError::bad_response)?);
         Ok(client)
     }
 

@@ -1,0 +1,48 @@
+//! Reads a stack's revisions.
+use crate::{
+    client::Client,
+    error::{CliError, CliResult},
+    text::escape,
+};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use shoal_model::stacks::{History, Revision, RevisionNumber};
+
+/// The retained revisions, without their content. `None` if the daemon keeps no histories.
+pub(super) async fn list(client: &Client, stack: &str) -> CliResult<Option<History>> {
+    match get(client, &format!("{}/revisions", path(stack))).await {
+        Err(error) if why_unsupported(&error).is_some() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// One revision with its specifications. Viewers cannot read these.
+pub(super) async fn fetch(
+    client: &Client,
+    stack: &str,
+    number: RevisionNumber,
+) -> CliResult<Revision> {
+    get(client, &format!("{}/revisions/{number}/content", path(stack))).await
+}
+
+pub(super) fn path(stack: &str) -> String {
+    format!("/shoal/stacks/{}", escape(stack))
+}
+
+/// `None` for any error that does not mean that the cluster keeps no histories.
+pub(super) fn why_unsupported(error: &CliError) -> Option<&str> {
+    const EARLIER: &str = "the manager has an earlier version";
+    match error {
+        CliError::Daemon { status: 404, .. } => Some(EARLIER),
+        // Tokens get this for every route that the manager does not know.
+        CliError::Daemon { status: 403, message } if message.ends_with("needs the role admin") => {
+            Some(EARLIER)
+        }
+        CliError::Daemon { status: 501, message } => Some(message),
+        _ => None,
+    }
+}
+
+async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> CliResult<T> {
+    serde_json::from_value(client.get::<Value>(path).await?).map_err(CliError::bad_response)
+}
