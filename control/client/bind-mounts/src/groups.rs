@@ -10,7 +10,7 @@ use crate::{
 use shoal_files::PathKind;
 use shoal_labels::{DISPOSABLE, FIRST_NODE, PLACEMENT_GROUP, PLACEMENT_HOME, is_true};
 use shoal_model::docker::{self, MountType};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The node of each service that belongs to a group.
 pub(crate) type Homes<'a> = BTreeMap<&'a str, NodeId>;
@@ -36,6 +36,7 @@ impl<'a> Facts<'a> {
 
     fn place(&self, groups: Vec<Group<'a, '_>>) -> Result<Homes<'a>, PlanError> {
         let mut homes = Homes::new();
+        let mut placed = BTreeMap::new();
         for group in groups {
             // The scheduler knows more about the nodes, and is left to place a lone service.
             if group.services.len() < 2
@@ -45,9 +46,10 @@ impl<'a> Facts<'a> {
             {
                 continue;
             }
-            let node = self.choose(&group, &homes)?;
+            let node = self.choose(&group, &placed)?;
             tracing::debug!(?group.services, ?node, "chose the node for services that share data");
             if let Some(node) = node {
+                *placed.entry(node.clone()).or_default() += group.services.len();
                 homes.extend(group.services.into_iter().map(|service| (service, node.clone())));
             }
         }
@@ -93,17 +95,7 @@ impl<'a> Facts<'a> {
                 links.push(group);
             }
         }
-        let mut groups: Vec<Group<'a, 's>> = Vec::new();
-        for mut link in links {
-            let own = link.services.clone();
-            for other in groups.extract_if(.., |other| !other.services.is_disjoint(&own)) {
-                link.services.extend(other.services);
-                link.sites.extend(other.sites);
-                link.volumes.extend(other.volumes);
-                link.has_seeded_volume |= other.has_seeded_volume;
-            }
-            groups.push(link);
-        }
+        let mut groups = connect(links);
         groups.retain(|group| !group.sites.is_empty() || !group.volumes.is_empty());
         groups
     }
@@ -121,8 +113,8 @@ impl<'a> Facts<'a> {
     /// The directories that the group's new volumes are bound to.
     fn bound_directories(&self, group: &Group<'a, '_>) -> Vec<&'a str> {
         let is_new =
-            |name: &str| group.volumes.contains(name) && self.survey.volume_nodes(name).is_empty();
-        let mounts = self.stack.services.iter().flat_map(Service::mounts);
+            |name: &str| group.volumes.contains(name) && self.volume_nodes(name).is_empty();
+        let mounts = group.services.iter().flat_map(|name| self.services[name].mounts());
         mounts
             .filter(|mount| local_volume(mount).is_some_and(is_new))
             .filter_map(bound_directory)
@@ -132,7 +124,7 @@ impl<'a> Facts<'a> {
     fn choose(
         &self,
         group: &Group<'a, '_>,
-        homes: &Homes<'_>,
+        placed: &BTreeMap<NodeId, usize>,
     ) -> Result<Option<NodeId>, PlanError> {
         let survey = self.survey;
         let mut candidates = survey.suitable(group.services.iter().copied());
@@ -152,7 +144,7 @@ impl<'a> Facts<'a> {
             require(&site.path, site.nodes.clone().unwrap_or_default());
         }
         for volume in &group.volumes {
-            require(volume, survey.volume_nodes(volume));
+            require(volume, self.volume_nodes(volume));
         }
         for path in self.bound_directories(group) {
             let holders = survey.holders(path);
@@ -162,7 +154,7 @@ impl<'a> Facts<'a> {
                 if holders.is_empty() { survey.nodes_where(path, is_empty) } else { holders },
             );
         }
-        let members = self.stack.services.iter().filter(|it| group.services.contains(&*it.name));
+        let members = group.services.iter().map(|name| self.services[name]);
         let asked = members.clone().filter_map(|it| it.labels.get(PLACEMENT_HOME)).min();
         let earlier = BTreeSet::from_iter(members.filter_map(|it| it.deployed_label(FIRST_NODE)));
         let rank = |id: &&NodeId| {
@@ -174,7 +166,7 @@ impl<'a> Facts<'a> {
                 survey.kind(id, &site.path).is_none_or(|it| it == PathKind::Missing)
             };
             let missing = group.sites.iter().filter(lacks).count();
-            let tasks = node.tasks + homes.values().filter(|home| home == id).count();
+            let tasks = node.tasks + placed.get(*id).unwrap_or(&0);
             let is_asked = asked.map_or(earlier.contains(&id.0), |host| *host == node.hostname);
             (!node.is_available, missing, !is_beside_project, !is_asked, tasks)
         };
@@ -186,6 +178,32 @@ impl<'a> Facts<'a> {
             node => Ok(node.cloned()),
         }
     }
+}
+
+/// Merges the groups that have a service in common.
+fn connect<'a, 's>(links: Vec<Group<'a, 's>>) -> Vec<Group<'a, 's>> {
+    let mut by_service: HashMap<&str, Vec<usize>> = HashMap::new();
+    for (index, link) in links.iter().enumerate() {
+        for service in &link.services {
+            by_service.entry(*service).or_default().push(index);
+        }
+    }
+    let mut links = Vec::from_iter(links.into_iter().map(Some));
+    let mut groups = Vec::new();
+    for first in 0..links.len() {
+        let mut group = Group::default();
+        let mut open = vec![first];
+        while let Some(index) = open.pop() {
+            let Some(link) = links[index].take() else { continue };
+            open.extend(link.services.iter().filter_map(|name| by_service.remove(name)).flatten());
+            group.services.extend(link.services);
+            group.sites.extend(link.sites);
+            group.volumes.extend(link.volumes);
+            group.has_seeded_volume |= link.has_seeded_volume;
+        }
+        groups.push(group);
+    }
+    groups
 }
 
 /// The name of a volume whose content is on one node, and is the same for all replicas.

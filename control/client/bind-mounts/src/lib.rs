@@ -14,9 +14,11 @@
 //! | `plan` | which mounts, labels and messages follow from that? |
 #![forbid(unsafe_code)]
 
+mod claims;
 mod consents;
 mod error;
 mod groups;
+mod path_map;
 mod plan;
 mod sites;
 mod specs;
@@ -27,9 +29,8 @@ mod survey;
 mod tests;
 
 pub use consents::Consents;
-use shoal_model::data::project_files as names;
-
 pub use error::PlanError;
+pub use path_map::PathMap;
 pub use plan::{Note, Plan, PlannedMount, Seed, ServiceChange, Weight, plan};
 pub use stack::{
     Adoption, Deployed, Fate, Orphan, Packed, Project, Replicas, Service, Source, Stack, Volume,

@@ -4,7 +4,7 @@ mod other_volumes;
 mod project;
 
 use crate::{
-    KeepPath, NodeId, PlanError, Project, Service, Stack, Survey,
+    KeepPath, NodeId, PathMap, PlanError, Project, Service, Stack, Survey,
     groups::Homes,
     sites::Site,
     storage::{Bind, Facts, Storage},
@@ -15,7 +15,7 @@ use shoal_model::{
     docker,
     stacks::MountRecord,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// What a deployment does about a stack's data.
 #[derive(Default, Debug)]
@@ -92,8 +92,14 @@ pub enum Weight {
 struct Planner<'a> {
     facts: &'a Facts<'a>,
     project: &'a mut dyn Project,
-    binds: &'a [Bind<'a>],
-    sites: Vec<Site<'a>>,
+    /// The services that mount each project path.
+    users: PathMap<&'a str>,
+    /// Whether a node suits all users of a project path, once that is known.
+    can_share: HashMap<String, bool>,
+    /// The deployed seed of each volume.
+    seeds: HashMap<&'a str, &'a str>,
+    /// By service.
+    sites: HashMap<&'a str, PathMap<&'a Site<'a>>>,
     homes: Homes<'a>,
     plan: Plan,
 }
@@ -107,9 +113,8 @@ pub fn plan(stack: &Stack, survey: &Survey, project: &mut dyn Project) -> Result
     let binds = facts.binds(project)?;
     let sites = facts.sites(&binds)?;
     let homes = facts.homes(&binds, &sites)?;
-    let mut planner =
-        Planner { facts: &facts, project, binds: &binds, sites, homes, plan: Plan::default() };
-    planner.keep_paths();
+    let mut planner = Planner::new(&facts, project, &binds, &sites, homes);
+    planner.keep_paths(&sites);
     for bind in &binds {
         let mounts = match &bind.storage {
             Storage::Host(path) => vec![planner.host_mount(bind, path)?],
@@ -162,7 +167,36 @@ fn for_outdated_nodes(facts: &Facts<'_>) -> Result<Plan, PlanError> {
     Ok(plan)
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
+    fn new(
+        facts: &'a Facts<'a>,
+        project: &'a mut dyn Project,
+        binds: &'a [Bind<'a>],
+        sites: &'a [Site<'a>],
+        homes: Homes<'a>,
+    ) -> Planner<'a> {
+        let mut by_service: HashMap<&str, PathMap<&Site<'_>>> = HashMap::new();
+        for site in sites {
+            for service in &site.services {
+                by_service.entry(service).or_default().insert(&site.path, site);
+            }
+        }
+        let of_project = binds.iter().filter(|bind| bind.is_of_project);
+        let deployed = facts.stack.services.iter().flat_map(Service::deployed_mounts);
+        Planner {
+            facts,
+            project,
+            users: of_project.map(|bind| (&bind.source, &*bind.service.name)).collect(),
+            can_share: HashMap::new(),
+            seeds: deployed
+                .filter_map(|mount| mount.source.as_deref().zip(seed_of(mount)))
+                .collect(),
+            sites: by_service,
+            homes,
+            plan: Plan::default(),
+        }
+    }
+
     fn change(&mut self, service: &Service) -> &mut ServiceChange {
         self.plan.services.entry(service.name.clone()).or_default()
     }
@@ -182,7 +216,7 @@ impl Planner<'_> {
     fn warn_of_silent_nodes(&mut self, bind: &Bind<'_>) {
         let Storage::Volume(root) = &bind.storage else { return };
         let silent = self.facts.survey.silent_nodes();
-        if silent.is_empty() || self.facts.volume_roots.contains(root) {
+        if silent.is_empty() || self.facts.volume_roots.has(root) {
             return;
         }
         let nodes = self.facts.survey.hostnames(&silent);
@@ -208,7 +242,7 @@ impl Planner<'_> {
         let replaced = self.change(service).mounts.values().flatten().cloned().collect::<Vec<_>>();
         let mut volumes =
             service.mounts().iter().chain(&replaced).filter_map(crate::groups::local_volume);
-        let has_new = volumes.any(|name| self.facts.survey.volume_nodes(name).len() != 1);
+        let has_new = volumes.any(|name| self.facts.volume_nodes(name).len() != 1);
         let node = if has_new { Some(home.0) } else { service.deployed_label(FIRST_NODE).cloned() };
         self.change(service).labels.extend(node.map(|node| (FIRST_NODE, node)));
     }

@@ -1,19 +1,21 @@
 //! Finds the host paths that keep their tasks on one node, and the nodes that have their data.
 use crate::{
-    Claim, PlanError, Replicas,
+    Claim, PathMap, PlanError, Replicas,
     storage::{Bind, Facts, topmost},
     survey::Nodes,
 };
 use shoal_files::PathKind;
 use shoal_labels::BIND_PATHS;
-use shoal_model::binds::{is_system_path, is_within, overlap};
-use std::collections::BTreeSet;
+use shoal_model::binds::{is_system_path, is_within};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A host path on one node, with the services that use it there.
 #[derive(Debug)]
 pub(crate) struct Site<'a> {
     pub(crate) path: String,
     pub(crate) services: BTreeSet<&'a str>,
+    /// The mounted paths in and above it that Compose would create.
+    pub(crate) creatable: BTreeSet<String>,
     /// The nodes that have its data. `None` if there is no data yet.
     pub(crate) nodes: Option<Nodes>,
     /// Whether other services of the stack use the same path on another node.
@@ -26,12 +28,14 @@ impl<'a> Facts<'a> {
         let writable = binds.iter().filter(|bind| bind.is_writable());
         let mut roots = topmost(writable.filter_map(|bind| bind.host_path()));
         let paths = binds.iter().filter_map(|bind| bind.host_path());
-        let only_read = topmost(paths.filter(|path| !roots.iter().any(|root| overlap(root, path))));
+        let written = PathMap::from_iter(roots.iter().map(|root| (root, ())));
+        let only_read = topmost(paths.filter(|path| !written.meets(path)));
         roots.extend(only_read);
+        let by_path =
+            PathMap::from_iter(binds.iter().filter_map(|bind| Some((bind.host_path()?, *bind))));
         let mut sites = Vec::new();
         for root in roots {
-            let mut users = binds.clone();
-            users.retain(|bind| bind.host_path().is_some_and(|path| overlap(path, &root)));
+            let users = Vec::from_iter(by_path.overlapping(&root).copied());
             let is_kept = self.is_kept(&root, &users);
             tracing::debug!(root, is_kept, "decided whether a host path keeps its tasks");
             if is_kept {
@@ -48,8 +52,7 @@ impl<'a> Facts<'a> {
         let is_own_socket_directory = ["/run", "/var/run"].iter().any(|run| is_within(path, run))
             && bind.is_writable()
             && !path.ends_with(".sock")
-            && (self.survey.is_missing_everywhere(path)
-                || self.survey.claims.iter().any(|claim| claim.name == path));
+            && (self.survey.is_missing_everywhere(path) || self.claims.all.has(path));
         is_system_path(path) && !is_own_socket_directory
             || !self.survey.nodes_where(path, |kind| kind == PathKind::Special).is_empty()
     }
@@ -102,18 +105,19 @@ impl<'a> Facts<'a> {
         let is_split = services.len() > 1
             && (self.present_nodes(root, users)?.len() > 1
                 || self.survey.suitable(services.iter().copied()).is_empty());
-        let parts = if is_split {
-            services.into_iter().map(|service| BTreeSet::from([service])).collect()
-        } else {
-            vec![services]
-        };
-        let site = |services: BTreeSet<&'a str>| {
-            let mut users = users.to_vec();
-            users.retain(|bind| services.contains(bind.service.name.as_str()));
+        let mut parts: BTreeMap<Option<&str>, Vec<&Bind<'a>>> = BTreeMap::new();
+        for bind in users {
+            parts.entry(is_split.then_some(&*bind.service.name)).or_default().push(bind);
+        }
+        let site = |users: Vec<&Bind<'a>>| {
+            let services = users.iter().map(|bind| bind.service.name.as_str()).collect();
             let nodes = self.data_nodes(root, &users)?;
-            Ok(Site { path: root.to_owned(), services, nodes, is_split })
+            let creating = users.iter().filter(|bind| bind.creates);
+            let creatable =
+                creating.filter_map(|bind| bind.host_path()).map(str::to_owned).collect();
+            Ok(Site { path: root.to_owned(), services, creatable, nodes, is_split })
         };
-        parts.into_iter().map(site).collect()
+        parts.into_values().map(site).collect()
     }
 
     fn running(&self, bind: &Bind<'_>) -> Nodes {
@@ -132,9 +136,10 @@ impl<'a> Facts<'a> {
             || service
                 .deployed_label(shoal_labels::BINDS)
                 .is_some_and(|it| shoal_labels::word(it) == "keep");
-        let mut own =
-            self.survey.claims.iter().filter(|claim| is_kept && claim.service == service.name);
-        own.find(|claim| overlap(&claim.name, path))
+        if !is_kept {
+            return None;
+        }
+        self.claims.by_service.get(&*service.name)?.overlapping(path).next().copied()
     }
 
     /// Where the deployed services use the path now.
@@ -162,9 +167,11 @@ impl<'a> Facts<'a> {
     }
 
     fn claims_on(&self, root: &str, nodes: &Nodes) -> impl Iterator<Item = &'a Claim> {
-        self.survey.claims.iter().filter(move |claim| {
-            overlap(&claim.name, root) && claim.node.as_ref().is_some_and(|it| nodes.contains(it))
-        })
+        self.claims
+            .distinct
+            .overlapping(root)
+            .copied()
+            .filter(move |claim| claim.node.as_ref().is_some_and(|it| nodes.contains(it)))
     }
 
     fn data_nodes(&self, root: &str, users: &[&Bind<'_>]) -> Result<Option<Nodes>, PlanError> {

@@ -8,7 +8,7 @@ use shoal_model::{
     docker,
 };
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
     error::Error,
 };
 
@@ -244,4 +244,12 @@ pub(crate) fn relative(path: &str, directory: &str) -> String {
 
 pub(crate) fn joined(directory: &str, relative: &str) -> String {
     clean_path(&format!("{directory}/{relative}"))
+}
+
+pub(crate) fn target_of(mount: &docker::Mount) -> &str {
+    mount.target.as_deref().unwrap_or_default()
+}
+
+pub(crate) fn by_target(mounts: &[docker::Mount]) -> HashMap<&str, &docker::Mount> {
+    mounts.iter().map(|mount| (target_of(mount), mount)).collect()
 }

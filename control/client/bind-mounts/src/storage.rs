@@ -2,21 +2,29 @@
 //!
 //! Data stays where an earlier deployment has put it, whichever machine deploys now.
 use crate::{
-    NodeId, Packed, PlanError, Project, Replicas, Service, Stack, Survey, names,
-    stack::{joined, relative},
+    NodeId, Packed, PathMap, PlanError, Project, Replicas, Service, Stack, Survey,
+    claims::Claims,
+    stack::{by_target, joined, relative, target_of},
+    survey::Nodes,
 };
 use shoal_common::clean_path;
 use shoal_files::PathKind;
 use shoal_model::{
-    binds::{bind_source, is_host_path, is_system_path, is_within, overlap, seed_of},
+    binds::{bind_source, is_system_path, is_within, seed_of},
+    data::project_files,
     docker::{self, MountType},
 };
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    path::Path,
+};
 
 /// One bind mount of one service.
 pub(crate) struct Bind<'a> {
     pub(crate) service: &'a Service,
     pub(crate) mount: &'a docker::Mount,
+    /// What the deployed service mounts at the same target.
+    pub(crate) deployed: Option<&'a docker::Mount>,
     /// Absolute, on the client's machine.
     pub(crate) source: String,
     pub(crate) is_of_project: bool,
@@ -42,13 +50,12 @@ impl Bind<'_> {
         if let Storage::Host(path) = &self.storage { Some(path) } else { None }
     }
 
-    /// What the deployed service mounts at the same target.
-    pub(crate) fn deployed(&self) -> Option<&docker::Mount> {
-        self.service.deployed_mounts().iter().find(|mount| mount.target == self.mount.target)
+    pub(crate) fn target(&self) -> &str {
+        target_of(self.mount)
     }
 
     fn deployed_source(&self) -> Option<String> {
-        self.deployed().and_then(bind_source).map(clean_path)
+        self.deployed.and_then(bind_source).map(clean_path)
     }
 
     /// Whether the deployed service already mounts this host path.
@@ -64,7 +71,9 @@ pub(crate) struct Facts<'a> {
     /// The node that has the project.
     pub(crate) project_node: Option<NodeId>,
     /// The project paths that already have a volume.
-    pub(crate) volume_roots: BTreeSet<String>,
+    pub(crate) volume_roots: PathMap<String>,
+    pub(crate) claims: Claims<'a>,
+    pub(crate) services: HashMap<&'a str, &'a Service>,
 }
 
 impl<'a> Facts<'a> {
@@ -73,35 +82,65 @@ impl<'a> Facts<'a> {
         let seeded = deployed.filter(|mount| seed_of(mount).is_some()).flat_map(|it| &it.source);
         let claimed = survey.claims.iter().filter(|it| it.node.is_none()).map(|claim| &claim.name);
         let volumes = survey.copies.keys().chain(claimed).chain(seeded);
-        let paths = volumes.filter_map(|name| names::path(&stack.name, name));
-        let volume_roots = paths.map(|path| joined(&stack.directory, &path)).collect();
-        Facts { stack, survey, project_node: stack.node(survey), volume_roots }
+        let paths = volumes.filter_map(|name| project_files::path(&stack.name, name));
+        let roots = BTreeSet::from_iter(paths.map(|path| joined(&stack.directory, &path)));
+        Facts {
+            stack,
+            survey,
+            project_node: stack.node(survey),
+            volume_roots: roots.into_iter().map(|root| (root.clone(), root)).collect(),
+            claims: Claims::of(stack, survey),
+            services: stack.services.iter().map(|service| (&*service.name, service)).collect(),
+        }
+    }
+
+    /// The nodes with the current copy of a volume, or with any copy if none is claimed.
+    pub(crate) fn volume_nodes(&self, volume: &str) -> Nodes {
+        if self.claims.distinct.has(volume) {
+            return self
+                .claims
+                .distinct
+                .at(volume)
+                .filter_map(|claim| claim.node.clone())
+                .collect();
+        }
+        self.survey.copies.get(volume).cloned().unwrap_or_default()
     }
 
     pub(crate) fn volume_name(&self, root: &str) -> String {
-        names::volume(&self.stack.name, &relative(root, &self.stack.directory))
+        project_files::volume(&self.stack.name, &relative(root, &self.stack.directory))
     }
 
     /// The roots of the volumes that a bind needs: its own, and the existing ones below its source.
     pub(crate) fn roots_of<'b>(&'b self, bind: &'b Bind<'_>) -> Vec<&'b String> {
         let Storage::Volume(root) = &bind.storage else { return Vec::new() };
-        let below =
-            self.volume_roots.iter().filter(|it| *it != root && is_within(it, &bind.source));
+        let below = self.volume_roots.below(&bind.source);
         [root].into_iter().chain(below).collect()
     }
 
     /// All bind mounts, each with its storage.
     pub(crate) fn binds(&self, project: &mut dyn Project) -> Result<Vec<Bind<'a>>, PlanError> {
         let mut binds = self.as_written();
-        let is_data = Vec::from_iter(binds.iter().map(|bind| self.is_data(bind, &binds)));
-        let mut data = Vec::new();
-        let mut read = Vec::new();
-        for (bind, is_data) in binds.iter_mut().zip(is_data).filter(|(it, _)| it.is_of_project) {
-            if is_data { data.push(bind) } else { read.push(bind) }
+        let is_on_node = self.project_node.is_some();
+        let is_same_disk =
+            |bind: &&Bind<'_>| bind.is_of_project || is_on_node && !is_system_path(&bind.source);
+        let writers = binds.iter().filter(is_same_disk).filter(|bind| bind.is_writable());
+        let written = PathMap::from_iter(writers.map(|bind| (&bind.source, ())));
+        let of_project = binds.iter_mut().filter(|bind| bind.is_of_project);
+        let (data, read): (Vec<_>, Vec<_>) =
+            of_project.partition(|bind| self.is_data(bind, &written));
+        let sources = PathMap::from_iter(
+            BTreeSet::from_iter(data.iter().map(|bind| &bind.source))
+                .into_iter()
+                .map(|source| (source, source.clone())),
+        );
+        let mut by_root: BTreeMap<String, Vec<&mut Bind<'a>>> = BTreeMap::new();
+        for bind in data {
+            let root = sources.containing(&bind.source).last().unwrap_or(&bind.source).clone();
+            by_root.entry(root).or_default().push(bind);
         }
         let mut in_place = BTreeSet::new();
-        for root in topmost(data.iter().map(|bind| bind.source.as_str())) {
-            let mut users = Vec::from_iter(data.extract_if(.., |it| is_within(&it.source, &root)));
+        for (root, mut users) in by_root {
             let on_host = self.host_root(&root, &users, project)?;
             tracing::debug!(root, ?on_host, "decided where a writable project path is stored");
             for bind in &mut users {
@@ -123,6 +162,7 @@ impl<'a> Facts<'a> {
     fn as_written(&self) -> Vec<Bind<'a>> {
         let mut binds = Vec::new();
         for service in &self.stack.services {
+            let by_target = by_target(service.deployed_mounts());
             for mount in service.mounts() {
                 let Some(given) = bind_source(mount) else { continue };
                 let written = self.stack.sources.get(given).copied().unwrap_or_default();
@@ -131,7 +171,16 @@ impl<'a> Facts<'a> {
                     !source.contains("{{") && (written.is_relative || self.means_project(&source));
                 let storage = Storage::Host(source.clone());
                 let creates = written.creates;
-                binds.push(Bind { service, mount, source, is_of_project, creates, storage });
+                let deployed = by_target.get(target_of(mount)).copied();
+                binds.push(Bind {
+                    service,
+                    mount,
+                    deployed,
+                    source,
+                    is_of_project,
+                    creates,
+                    storage,
+                });
             }
         }
         binds
@@ -144,24 +193,20 @@ impl<'a> Facts<'a> {
             self.survey.nodes_where(directory, |it| it != PathKind::Missing).is_empty();
         is_within(source, directory)
             && !is_system_path(directory)
-            && (is_foreign || self.volume_roots.iter().any(|root| overlap(root, source)))
+            && (is_foreign || self.volume_roots.meets(source))
     }
 
     /// Whether some task writes, or has written, what this bind shows.
-    fn is_data(&self, bind: &Bind<'_>, all: &[Bind<'_>]) -> bool {
-        let is_on_node = self.project_node.is_some();
-        let meets = |path: &str| overlap(path, &bind.source);
-        let is_same_disk =
-            |it: &Bind<'_>| it.is_of_project || is_on_node && !is_system_path(&it.source);
-        let mut of_others = self.survey.claims.iter().filter(|claim| {
+    fn is_data(&self, bind: &Bind<'_>, written: &PathMap<()>) -> bool {
+        let mut of_others = self.claims.distinct.overlapping(&bind.source).filter(|claim| {
             claim.is_in_use
                 && claim.node == self.project_node
                 && !self.survey.services.contains_key(&claim.service)
         });
-        let was_sent = bind.deployed().is_some_and(|it| it.typ == Some(MountType::IMAGE));
-        all.iter().any(|other| other.is_writable() && is_same_disk(other) && meets(&other.source))
-            || is_on_node && of_others.any(|claim| meets(&claim.name))
-            || !was_sent && self.volume_roots.iter().any(|root| meets(root))
+        let was_sent = bind.deployed.is_some_and(|it| it.typ == Some(MountType::IMAGE));
+        written.meets(&bind.source)
+            || self.project_node.is_some() && of_others.next().is_some()
+            || !was_sent && self.volume_roots.meets(&bind.source)
     }
 
     /// Whether a host path can be this project path in another checkout.
@@ -183,7 +228,7 @@ impl<'a> Facts<'a> {
         let is_whole =
             is_within(&self.stack.directory, &bind.source) && !is_within(&path, &bind.source);
         let is_same = is_whole || self.corresponds(&path, &bind.source);
-        let is_kept = self.survey.claims.iter().any(|it| it.is_in_use && overlap(&it.name, &path));
+        let is_kept = self.claims.distinct.overlapping(&path).any(|claim| claim.is_in_use);
         // On a node, a path that is gone means that the project was moved with its data.
         let is_gone =
             self.survey.is_missing_everywhere(&path) && (self.project_node.is_some() || !is_kept);
@@ -192,16 +237,11 @@ impl<'a> Facts<'a> {
 
     /// The host path that an earlier service of this stack has left its data in.
     fn former_path(&self, root: &str) -> Option<String> {
-        let prefix = format!("{}_", self.stack.name);
-        let mut own = self.survey.claims.iter().filter(|claim| {
-            self.survey.services.contains_key(&claim.service)
-                || !claim.is_in_use && claim.service.starts_with(&prefix)
-        });
-        let claim = own.find(|claim| {
+        let own = relative(root, &self.stack.boundary(root));
+        let ending = if own == "." { root.rsplit('/').next()? } else { &own };
+        let claim = self.claims.by_ending.get(ending)?.iter().find(|claim| {
             let kind = claim.node.as_ref().and_then(|node| self.survey.kind(node, &claim.name));
-            is_host_path(&claim.name)
-                && self.corresponds(&claim.name, root)
-                && kind.is_none_or(PathKind::has_content)
+            self.corresponds(&claim.name, root) && kind.is_none_or(PathKind::has_content)
         })?;
         Some(claim.name.clone())
     }
@@ -216,8 +256,8 @@ impl<'a> Facts<'a> {
         let deployed = users.iter().find_map(|bind| {
             Some(joined(&self.deployed_path(bind)?, &relative(root, &bind.source)))
         });
-        let volume = self.volume_roots.iter().find(|other| overlap(other, root));
-        let is_seeded = users.iter().any(|bind| bind.deployed().and_then(seed_of).is_some());
+        let volume = self.volume_roots.overlapping(root).next();
+        let is_seeded = users.iter().any(|bind| bind.deployed.and_then(seed_of).is_some());
         match (deployed, volume) {
             (Some(_), Some(volume)) if is_seeded => {
                 let path = self.stack.shown(root);
@@ -247,8 +287,7 @@ impl<'a> Facts<'a> {
         root: &str,
         project: &dyn Project,
     ) -> Result<String, PlanError> {
-        let above = self.volume_roots.iter().filter(|other| is_within(&bind.source, other));
-        if let Some(nearest) = above.max_by_key(|other| other.len()) {
+        if let Some(nearest) = self.volume_roots.containing(&bind.source).next() {
             return Ok(nearest.clone());
         }
         // The manager is the most likely node to have the project, and a volume is a lasting choice.
@@ -257,7 +296,7 @@ impl<'a> Facts<'a> {
             let node = self.survey.hostnames([manager]);
             return Err(PlanError::SilentManager { path: self.stack.shown(root), node });
         }
-        if self.volume_name(root).len() > names::MAX_LENGTH {
+        if self.volume_name(root).len() > project_files::MAX_LENGTH {
             return Err(PlanError::TooLong { path: self.stack.shown(root) });
         }
         if !bind.creates && project.kind(&bind.source) == PathKind::Missing {
@@ -274,7 +313,7 @@ impl<'a> Facts<'a> {
     ) -> Result<Storage, PlanError> {
         let source = &bind.source;
         let local = project.kind(source);
-        let was_writable = bind.deployed().is_some_and(|mount| mount.read_only != Some(true));
+        let was_writable = bind.deployed.is_some_and(|mount| mount.read_only != Some(true));
         let has_become_read_only =
             was_writable && self.project_node.is_some() && local.has_content();
         // Programs on the hosts may update a path that is already mounted from there.

@@ -138,15 +138,6 @@ impl Survey {
         known.fold(all, |common, service| &common & &service.suitable)
     }
 
-    /// The nodes with the current copy of a volume, or with any copy if none is claimed.
-    pub(crate) fn volume_nodes(&self, volume: &str) -> Nodes {
-        let mut claims = self.claims.iter().filter(|claim| claim.name == volume).peekable();
-        match claims.peek() {
-            Some(_) => claims.filter_map(|claim| claim.node.clone()).collect(),
-            None => self.copies.get(volume).cloned().unwrap_or_default(),
-        }
-    }
-
     pub(crate) fn hostnames<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
         let known = nodes.into_iter().filter_map(|id| self.nodes.get(id));
         let mut names = Vec::from_iter(known.map(|node| node.hostname.as_str()));

@@ -1,51 +1,41 @@
 //! Mounts that stay paths of a host.
 use super::{Planner, Weight};
 use crate::{
-    KeepPath, NodeId, PlanError, Replicas, Service, sites::Site, storage::Bind, survey::Nodes,
+    KeepPath, NodeId, PathMap, PlanError, Replicas, Service, sites::Site, storage::Bind,
+    survey::Nodes,
 };
 use shoal_files::PathKind;
 use shoal_labels::{BIND_PATHS, BINDS};
-use shoal_model::{
-    binds::{is_within, overlap},
-    docker,
-};
+use shoal_model::{binds::is_within, docker};
 use std::collections::BTreeSet;
 
 /// A directory in place of a missing device or kernel file would only break the host.
 const NEVER_CREATED: [&str; 3] = ["/dev", "/proc", "/sys"];
 
-impl Site<'_> {
-    fn has(&self, bind: &Bind<'_>) -> bool {
-        self.services.contains(&*bind.service.name)
-            && bind.host_path().is_some_and(|path| overlap(path, &self.path))
+impl<'a> Planner<'a> {
+    pub(super) fn site_of(&self, bind: &Bind<'_>) -> Option<&'a Site<'a>> {
+        self.sites.get(&*bind.service.name)?.overlapping(bind.host_path()?).next().copied()
     }
-}
 
-impl Planner<'_> {
     /// Directories are created by the deployment, not by each task. So a task whose disk is not
     /// mounted fails, instead of starting with an empty directory.
-    pub(super) fn keep_paths(&mut self) {
+    pub(super) fn keep_paths(&mut self, sites: &[Site<'_>]) {
         let survey = self.facts.survey;
-        for site in &self.sites {
+        for site in sites {
             let Some(node) = site.services.first().and_then(|it| self.homes.get(it)) else {
                 continue;
             };
             let has_responded = !survey.nodes[node].paths.is_empty();
-            let paths = self
-                .binds
-                .iter()
-                .filter(|it| site.has(it) && it.creates)
-                .filter_map(Bind::host_path);
-            let missing = paths.filter(|path| {
+            let missing = site.creatable.iter().filter(|path| {
                 survey.kind(node, path).map_or(has_responded, |kind| kind == PathKind::Missing)
             });
-            let create = BTreeSet::from_iter(missing.map(str::to_owned));
-            let claims = || survey.claims.iter().filter(|claim| claim.name == site.path);
+            let create = BTreeSet::from_iter(missing.cloned());
+            let claims = || self.facts.claims.all.at(&site.path);
             let elsewhere = || claims().filter(|claim| claim.node.as_ref() != Some(node));
             let is_used_elsewhere = site.is_split
                 || elsewhere().any(|it| it.is_in_use && !site.services.contains(&*it.service));
-            let is_claimed = claims().count() > elsewhere().count();
-            let choose = !is_used_elsewhere && (!is_claimed || elsewhere().next().is_some());
+            let choose =
+                !is_used_elsewhere && (claims().next().is_none() || elsewhere().next().is_some());
             let is_recorded =
                 survey.copies.get(&site.path).is_some_and(|nodes| nodes.contains(node));
             if choose || !is_recorded || !create.is_empty() {
@@ -60,7 +50,7 @@ impl Planner<'_> {
     }
 
     pub(super) fn label_paths(&mut self, service: &Service) {
-        let own = self.sites.iter().filter(|site| site.services.contains(&*service.name));
+        let own = self.sites.get(&*service.name).into_iter().flat_map(PathMap::values);
         let paths = BTreeSet::from_iter(own.map(|site| &site.path));
         if !paths.is_empty() {
             let list = serde_json::json!(paths).to_string();
@@ -77,13 +67,13 @@ impl Planner<'_> {
         if path != bind.source {
             mount.source = Some(path.to_owned());
         }
-        let is_kept = !self.facts.is_system(bind) && self.sites.iter().any(|site| site.has(bind));
+        let is_kept = !self.facts.is_system(bind) && self.site_of(bind).is_some();
         let creates = match self.homes.get(&*bind.service.name).cloned() {
             Some(node) if is_kept => self.describe_kept(bind, path, &node).map(|()| false)?,
             home => self.describe_free(bind, path, home)?,
         };
         // Another value than the deployed one would replace the tasks.
-        let deployed = bind.deployed().and_then(|it| it.bind_options.as_ref()?.create_mountpoint);
+        let deployed = bind.deployed.and_then(|it| it.bind_options.as_ref()?.create_mountpoint);
         if creates || bind.is_deployed() && deployed == Some(true) {
             mount.bind_options.get_or_insert_default().create_mountpoint = Some(true);
         }
@@ -129,7 +119,7 @@ impl Planner<'_> {
             );
             self.note(Weight::Warning, bind, &text);
         }
-        if self.sites.iter().any(|site| site.is_split && site.has(bind)) {
+        if self.site_of(bind).is_some_and(|site| site.is_split) {
             let text = "services on other nodes have their own directory at this path; to share one, \
                         let them run on one node and choose it with `shoal volume use`";
             self.note(Weight::Warning, bind, text);

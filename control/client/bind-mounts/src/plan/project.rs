@@ -1,14 +1,14 @@
 //! Mounts of project files: read-only images and seeded volumes.
 use super::{Planner, Seed, Weight};
 use crate::{
-    Packed, PlanError, Replicas, Service,
+    Packed, PlanError, Replicas,
     stack::{joined, relative},
     storage::Bind,
 };
 use shoal_files::{PathKind, ROOT};
 use shoal_labels::SEED;
 use shoal_model::{
-    binds::{NO_SEED, is_within, overlap, seed_of},
+    binds::{NO_SEED, is_within, seed_of},
     docker::{self, MountType},
 };
 
@@ -73,7 +73,7 @@ impl Planner<'_> {
                 ..docker::Mount::default()
             });
         }
-        let earlier = bind.deployed().filter(|mount| mount.typ != Some(MountType::IMAGE));
+        let earlier = bind.deployed.filter(|mount| mount.typ != Some(MountType::IMAGE));
         if let Some(source) = earlier.and_then(|mount| mount.source.as_ref())
             && mounts.iter().all(|mount| mount.source.as_ref() != Some(source))
         {
@@ -96,10 +96,9 @@ impl Planner<'_> {
     fn seed(&mut self, bind: &Bind<'_>, root: &str) -> Result<String, PlanError> {
         let facts = self.facts;
         let volume = facts.volume_name(root);
-        let nodes = facts.survey.volume_nodes(&volume);
-        let others = facts.stack.services.iter().flat_map(Service::deployed_mounts);
-        let mut mounts = bind.service.deployed_mounts().iter().chain(others);
-        let deployed = mounts.find(|it| it.source.as_ref() == Some(&volume)).and_then(seed_of);
+        let nodes = facts.volume_nodes(&volume);
+        let own = bind.deployed.filter(|mount| mount.source.as_ref() == Some(&volume));
+        let deployed = own.and_then(seed_of).or(self.seeds.get(&*volume).copied());
         let mut text = match self.homes.get(&*bind.service.name) {
             _ if !nodes.is_empty() => {
                 format!("in the volume {volume} on {}", facts.survey.hostnames(&nodes))
@@ -137,13 +136,14 @@ impl Planner<'_> {
     }
 
     fn warn_if_apart(&mut self, bind: &Bind<'_>) {
-        let users =
-            self.binds.iter().filter(|it| it.is_of_project && overlap(&it.source, &bind.source));
+        let can_share = *self.can_share.entry(bind.source.clone()).or_insert_with(|| {
+            !self.facts.survey.suitable(self.users.overlapping(&bind.source).copied()).is_empty()
+        });
         if bind.service.replicas == Replicas::Global {
             let text =
                 "each node of this global service has its own copy; add :ro if tasks only read it";
             self.note(Weight::Warning, bind, text);
-        } else if self.facts.survey.suitable(users.map(|it| it.service.name.as_str())).is_empty() {
+        } else if !can_share {
             let text = "no node can run all services that mount it, so they do not share it; \
                 change their placement constraints";
             self.note(Weight::Warning, bind, text);
