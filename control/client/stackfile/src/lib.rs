@@ -7,6 +7,7 @@
 //! | module | content |
 //! |---|---|
 //! | `project`, `merge`, `yaml` | one file of several, with `include` and `extends` |
+//! | `blanks` | empty entries of lists |
 //! | `order` | `profiles` and `depends_on` |
 //! | `interpolate`, `dotenv` | `${VARIABLES}` in texts, and files with their values |
 //! | `values` | forms in which stack files have numbers, lists, maps, commands |
@@ -29,6 +30,7 @@
 
 mod addresses;
 mod bind_sources;
+mod blanks;
 mod braces;
 mod build_contexts;
 mod builds;
@@ -60,6 +62,7 @@ mod values;
 mod yaml;
 
 pub use bind_sources::BindSource;
+pub use blanks::drop_empty_entries;
 pub use build_contexts::BuildContext;
 pub use builds::{Build, build_of, set_images, with_build};
 pub use error::{FormError, LineError, StackError};

@@ -62,6 +62,9 @@ impl Project {
             output.warn(format!("variables that are not set, and so are empty: {unset}"));
         }
         let mut file = file?;
+        for list in shoal_stackfile::drop_empty_entries(&mut file)? {
+            output.warn_about(list, "an empty entry is ignored");
+        }
         let left_out = shoal_stackfile::select(&mut file, &profiles)?;
         if !left_out.is_empty() {
             output
