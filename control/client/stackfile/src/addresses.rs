@@ -1,7 +1,7 @@
 //! `ipv4_address` and `ipv6_address`. They become a label of the service, and one of the network, which
 //! keeps them from the services that are created earlier.
 
-use super::{Remarks, Stack};
+use super::{Remarks, Stack, objects::NO_IPV6};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use shoal_labels::FIXED_ADDRESSES;
@@ -45,6 +45,13 @@ pub(super) fn apply(
     for (name, service) in services {
         let Some(spec) = stack.services.get_mut(name) else { continue };
         for request in requests(name, service)? {
+            let network = stack.networks.get(request.network);
+            if request.address.is_ipv6()
+                && network.is_some_and(|network| network["EnableIPv6"] == false)
+            {
+                remarks.lose(&request.key, NO_IPV6);
+                continue;
+            }
             if let Some(other) = owners.insert(request.address, name.clone()) {
                 let Request { key, address, .. } = request;
                 return Err(AddressError::Twice { key, address, other });

@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 use shoal_model::pointers::{at, list};
 use std::collections::BTreeSet;
 
+pub(super) const NO_IPV6: &str = "the network does not have `enable_ipv6: true`";
+
 /// The definitions of a stack file.
 pub(super) struct Objects<'a>(&'a Value);
 
@@ -177,8 +179,15 @@ impl<'a> Objects<'a> {
         put(&mut network, "Labels", &definition["labels"], map)?;
         let ipam = &definition["ipam"];
         check_keys(&format!("networks.{name}.ipam"), ipam, &["config"])?;
-        let subnets = entries(ipam, "config")?.iter();
-        let subnets = subnets.map(|config| {
+        let mut subnets = Vec::from_iter(entries(ipam, "config")?);
+        let is_v6 = |config: &&Value| at(config, "/subnet").contains(':');
+        // Files switch IPv6 with a variable, and Docker then ignores the subnet.
+        if network["EnableIPv6"] != true && subnets.iter().any(is_v6) {
+            subnets.retain(|config| !is_v6(config));
+            network["EnableIPv6"] = false.into();
+            remarks.lose(&format!("the IPv6 subnet of networks.{name}"), NO_IPV6);
+        }
+        let subnets = subnets.into_iter().map(|config| {
             let path = format!("networks.{name}.ipam.config");
             check_keys(&path, config, &["subnet", "gateway", "ip_range", "aux_addresses"])?;
             let mut subnet = json!({ "Subnet": scalar(&config["subnet"])? });

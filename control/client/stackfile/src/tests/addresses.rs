@@ -25,3 +25,19 @@ fn a_wrong_or_repeated_address_is_rejected_with_its_key() {
         assert!(error.contains("services.b.networks.default"), "{error}");
     }
 }
+
+#[test]
+fn an_ipv6_subnet_and_its_addresses_apply_only_with_ipv6() {
+    for (switch, is_on) in [("", false), ("enable_ipv6: false", false), ("enable_ipv6: true", true)]
+    {
+        let file = format!(
+            "services: {{ a: {{ image: a, networks: {{ n: {{ ipv6_address: 'fd00::2' }} }} }} }}
+networks: {{ n: {{ ipam: {{ config: [subnet: 10.1.0.0/24, subnet: 'fd00::/64'] }}, {switch} }} }}"
+        );
+        let (stack, _) = read_all(&file).unwrap();
+        let requests = json!(stack).to_string();
+        assert!(requests.contains("10.1.0.0/24"));
+        assert_eq!(requests.contains("fd00::"), is_on, "{requests}");
+        assert_eq!(stack.warnings.concat().contains("enable_ipv6"), !is_on);
+    }
+}
