@@ -41,6 +41,7 @@ pub(super) fn apply(
     stack: &mut Stack,
     remarks: &mut Remarks,
 ) -> Result<(), AddressError> {
+    let mut reserved: BTreeMap<&str, Vec<IpAddr>> = BTreeMap::new();
     let mut owners = BTreeMap::new();
     for (name, service) in services {
         let Some(spec) = stack.services.get_mut(name) else { continue };
@@ -60,15 +61,18 @@ pub(super) fn apply(
                 remarks.lose(&request.key, "it needs the `endpoint_mode` vip");
                 continue;
             }
-            request.add_to(spec)?;
-            if let Some(network) = stack.networks.get_mut(request.network) {
-                request.add_to(network)?;
-            }
+            add_to_label(spec, &request.key, &[request.address])?;
+            reserved.entry(request.network).or_default().push(request.address);
             remarks.warnings.push(format!(
                 "services.{name} is reachable at its fixed address, but on an overlay its tasks \
                  send from other addresses: listen on all addresses, and let peers allow the \
                  subnet"
             ));
+        }
+    }
+    for (name, addresses) in reserved {
+        if let Some(network) = stack.networks.get_mut(name) {
+            add_to_label(network, &format!("networks.{name}"), &addresses)?;
         }
     }
     Ok(())
@@ -99,14 +103,12 @@ fn requests<'a>(name: &str, service: &'a Value) -> Result<Vec<Request<'a>>, Addr
     Ok(requests)
 }
 
-impl Request<'_> {
-    /// Adds the address to the label of a service or network.
-    fn add_to(&self, object: &mut Value) -> Result<(), AddressError> {
-        let label = &mut object["Labels"][FIXED_ADDRESSES];
-        let present = label.as_str().unwrap_or_default().parse::<FixedAddresses>();
-        let mut all = present.map_err(|error| AddressError::Label(self.key.clone(), error))?;
-        all.0.insert(self.address);
-        *label = all.to_string().into();
-        Ok(())
-    }
+/// Adds addresses to the label of a service or network.
+fn add_to_label(object: &mut Value, key: &str, addresses: &[IpAddr]) -> Result<(), AddressError> {
+    let label = &mut object["Labels"][FIXED_ADDRESSES];
+    let present = label.as_str().unwrap_or_default().parse::<FixedAddresses>();
+    let mut all = present.map_err(|error| AddressError::Label(key.to_owned(), error))?;
+    all.0.extend(addresses);
+    *label = all.to_string().into();
+    Ok(())
 }

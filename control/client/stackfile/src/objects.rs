@@ -128,17 +128,17 @@ impl<'a> Objects<'a> {
             config["Data"] = BASE64_STANDARD.encode(content).into();
             stack.configs.insert(name.to_owned(), config);
         }
+        let specs = stack.services.values();
+        let mounted = specs.flat_map(|spec| list(spec, "/TaskTemplate/ContainerSpec/Secrets"));
+        let mounted = BTreeSet::from_iter(mounted.map(|secret| at(secret, "/SecretName")));
         for (name, definition) in self.own("secrets") {
             let secret = self.dependency("secrets", name, definition)?;
             let text = |key: &str| definition[key].as_str().map(str::to_owned);
             let source = text("file").map(SecretSource::File);
             let source = source.or(text("environment").map(SecretSource::Variable));
             // Such a secret is often for a build, or for a service of another profile.
-            let specs = stack.services.values();
-            let mut mounted =
-                specs.flat_map(|spec| list(spec, "/TaskTemplate/ContainerSpec/Secrets"));
             if matches!(source, Some(SecretSource::Variable(_)))
-                && !mounted.any(|one| one["SecretName"] == secret["Name"])
+                && !mounted.contains(at(&secret, "/Name"))
             {
                 remarks.ignored.push(format!("secrets.{name}, which no service mounts"));
                 continue;

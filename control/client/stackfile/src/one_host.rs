@@ -8,7 +8,7 @@ use super::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::{Map, Value, json};
 use shoal_model::pointers::{self, at, list};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(super) const KEYS: [&str; 10] = [
     "container_name",
@@ -34,9 +34,10 @@ pub(super) fn apply(
     remarks: &mut Remarks,
 ) -> Result<(), String> {
     let before = stack.clone();
+    let links = Links::of(services);
     for (name, spec) in &mut stack.services {
         let (service, dropped) = (&services[name], &mut stack.dropped_by_docker);
-        let mut one = Conversion { name, service, spec, remarks, dropped };
+        let mut one = Conversion { name, service, spec, remarks, dropped, links: &links };
         let exposed = one.all(services, &before, files).and_then(|()| exposed(service));
         stack.exposed.insert(name.clone(), exposed.map_err(|e| format!("services.{name}: {e}"))?);
     }
@@ -48,7 +49,36 @@ fn exposed(service: &Value) -> Result<BTreeSet<u16>, String> {
     Ok(texts(&service["expose"])?.iter().filter_map(|text| super::routes::tcp_port(text)).collect())
 }
 
+/// The aliases in all services' `links`.
+#[derive(Default)]
+struct Links<'a> {
+    by_target: BTreeMap<&'a str, Vec<Link<'a>>>,
+    targets_by_alias: BTreeMap<&'a str, BTreeSet<&'a str>>,
+}
+
+struct Link<'a> {
+    from: &'a str,
+    alias: &'a str,
+}
+
+impl<'a> Links<'a> {
+    fn of(services: &'a Map<String, Value>) -> Links<'a> {
+        let mut links = Links::default();
+        for (from, service) in services {
+            let entries = list(service, "/links").iter();
+            for (target, alias) in entries.filter_map(|link| link.as_str()?.split_once(':')) {
+                links.targets_by_alias.entry(alias).or_default().insert(target);
+                if target != alias {
+                    links.by_target.entry(target).or_default().push(Link { from, alias });
+                }
+            }
+        }
+        links
+    }
+}
+
 struct Conversion<'a> {
+    links: &'a Links<'a>,
     name: &'a str,
     service: &'a Value,
     spec: &'a mut Value,
@@ -121,15 +151,10 @@ impl Conversion<'_> {
         if !texts(&self.service["links"])?.iter().all(has_alias) {
             self.remarks.ignored.push(self.path("links"));
         }
-        let links: Vec<(&String, &str, &str)> = (services.iter())
-            .flat_map(|(from, service)| list(service, "/links").iter().map(move |l| (from, l)))
-            .filter_map(|(from, link)| link.as_str()?.split_once(':').map(|(a, b)| (from, a, b)))
-            .collect();
-        let name = self.name;
-        for (from, _, alias) in links.iter().filter(|(_, to, alias)| *to == name && to != alias) {
+        let links = self.links;
+        for Link { from, alias } in links.by_target.get(self.name).into_iter().flatten() {
             // An alias holds for all callers, so it must not mean another service to one of them.
-            let is_taken = services.contains_key(*alias)
-                || links.iter().any(|(_, to, same)| same == alias && *to != self.name);
+            let is_taken = services.contains_key(*alias) || links.targets_by_alias[alias].len() > 1;
             let key = format!("services.{from}.links");
             if is_taken {
                 self.remarks.lose(&key, &format!("{alias} is a name of several services"));

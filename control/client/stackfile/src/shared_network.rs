@@ -45,6 +45,8 @@ impl Definition {
 
 struct Definitions<'a> {
     all: BTreeMap<&'a str, Definition>,
+    /// The services by the names of their containers.
+    containers: BTreeMap<String, &'a str>,
     project: &'a str,
 }
 
@@ -60,10 +62,14 @@ pub(super) fn apply(
         key: format!("{name}.network_mode"),
         reason,
     };
-    let mut definitions = Definitions { all: BTreeMap::new(), project };
+    let mut definitions =
+        Definitions { all: BTreeMap::new(), containers: BTreeMap::new(), project };
     for (name, service) in services {
         let definition = Definition::deserialize(service);
         definitions.all.insert(name, definition.map_err(|e| wrong(name, e.to_string()))?);
+        for container in definitions.container_names(name) {
+            definitions.containers.entry(container).or_insert(name);
+        }
     }
     for (name, needs) in needs {
         definitions.join(name, stack, needs, remarks).map_err(|e| wrong(name, e.to_string()))?;
@@ -149,11 +155,11 @@ impl Definitions<'_> {
         for _ in 0..=self.all.len() {
             let mode = self.all[owner.unwrap_or(name)].network_mode.as_str().unwrap_or_default();
             let Some((kind, target)) = mode.split_once(':') else { return Ok(owner) };
-            let found = self.all.keys().copied().find(|service| match kind {
-                "service" => *service == target,
-                "container" => self.container_names(service).iter().any(|it| it == target),
-                _ => false,
-            });
+            let found = match kind {
+                "service" => self.all.get_key_value(target).map(|(service, _)| *service),
+                "container" => self.containers.get(target).copied(),
+                _ => None,
+            };
             owner = Some(found.ok_or_else(|| SharingError::Unknown(mode.to_owned()))?);
         }
         Err(SharingError::Circle)
