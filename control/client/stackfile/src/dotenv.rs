@@ -3,6 +3,7 @@
 use super::{
     LineError, Variable,
     interpolate::{self, Unset},
+    size::Budget,
 };
 use std::{collections::BTreeMap, io};
 
@@ -27,6 +28,7 @@ pub fn read(
     outer: Variable<'_>,
     known: &mut BTreeMap<String, String>,
 ) -> Result<Unset, LineError> {
+    let budget = Budget::default();
     let mut unset = Unset::new();
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.trim_start_matches('\u{feff}').lines().zip(1..);
@@ -55,6 +57,7 @@ pub fn read(
         };
         let variable = |name: &str| outer(name).or(known.get(name).cloned());
         let value = interpolate::text(&value, &variable, &mut unset).map_err(|e| wrong(&e))?;
+        budget.spend(value.len()).map_err(|error| wrong(&error.to_string()))?;
         known.insert(name.to_owned(), value);
     }
     Ok(unset)

@@ -33,6 +33,13 @@ pub enum StackError {
     /// Too many steps of `include`, or of `extends`, follow each other.
     #[error("{0} has more than {most} steps", most = crate::project::MAX_DEPTH)]
     TooDeep(&'static str),
+    /// The project repeats too much text.
+    #[error(
+        "the stack is larger than the limit of {mib} MiB once its aliases, variables and files are \
+         expanded",
+        mib = crate::size::MAX_EXPANDED_BYTES >> 20
+    )]
+    TooLarge,
     /// A key that only Compose has is wrong, or cannot work in a cluster. The text names it.
     #[error("{0}")]
     ComposeKey(String),

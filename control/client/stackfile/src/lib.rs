@@ -7,7 +7,7 @@
 //! | module | content |
 //! |---|---|
 //! | `project`, `merge`, `yaml` | one file of several, with `include` and `extends` |
-//! | `blanks` | empty entries of lists |
+//! | `blanks`, `size` | empty entries of lists; size limits |
 //! | `order` | `profiles` and `depends_on` |
 //! | `interpolate`, `dotenv` | `${VARIABLES}` in texts, and files with their values |
 //! | `values` | forms in which stack files have numbers, lists, maps, commands |
@@ -56,6 +56,7 @@ mod readings;
 pub mod routes;
 mod service;
 mod shared_network;
+mod size;
 mod typed;
 mod unused;
 mod values;
@@ -71,6 +72,7 @@ pub use interpolate::Unset;
 pub use order::{Condition, Need, select};
 pub use project::{Source, load, print, project_name};
 pub use readings::{ChosenVariables, Readings};
+pub use size::read_limited;
 pub use typed::{DeclaredVolume, TypedService, TypedStack};
 
 use objects::Objects;
@@ -173,6 +175,22 @@ pub fn convert(
     variable: Variable<'_>,
     explicit: Variable<'_>,
 ) -> Result<(Stack, Vec<String>), StackError> {
+    let budget = size::Budget::default();
+    let files = |path: &str| budget.file(files, path);
+    let variable = |name: &str| budget.variable(variable, name);
+    let explicit = |name: &str| budget.variable(explicit, name);
+    let converted = convert_within(&budget, file, directory, &files, &variable, &explicit);
+    budget.check().and(converted)
+}
+
+fn convert_within(
+    budget: &size::Budget,
+    file: &Value,
+    directory: &str,
+    files: ReadFile<'_>,
+    variable: Variable<'_>,
+    explicit: Variable<'_>,
+) -> Result<(Stack, Vec<String>), StackError> {
     let (mut file, mut remarks) = (file.clone(), Remarks::default());
     name_built_images(&mut file, variable, &mut remarks);
     unused::remove(&mut file, &mut remarks).map_err(StackError::ComposeKey)?;
@@ -188,8 +206,10 @@ pub fn convert(
             service::Context { name, objects: &objects, directory, files, variable, explicit };
         let wrong = |reason| StackError::Service { key: name.clone(), reason };
         let spec = context.spec(definition, &mut remarks).map_err(wrong)?;
+        budget.spend(size::weight(&spec))?;
         stack.services.insert(name.clone(), spec);
         let variables = context.environment(definition, &mut remarks.warnings).map_err(wrong)?;
+        budget.spend(variables.compose.values().map(String::len).sum())?;
         stack.set_variables(name, variables.literal.values().cloned().collect());
         stack.intents.insert(name.clone(), Intent::of(definition, variables).map_err(wrong)?);
         let mounts = values::entries(definition, "volumes").map_err(wrong)?;

@@ -6,6 +6,7 @@ use super::{
     decode, dotenv,
     interpolate::{self, Unset},
     merge,
+    size::{Budget, weight},
     values::{check_keys, entries, scalar, texts},
     yaml::{self, Document},
 };
@@ -34,13 +35,17 @@ pub fn load(
     variable: Variable<'_>,
     unset: &mut Unset,
 ) -> Result<Value, StackError> {
-    Loader { files, unset, read: 0, including: Vec::new() }.project(sources, directory, variable)
+    let budget = Budget::default();
+    let mut loader = Loader { files, unset, budget: &budget, read: 0, including: Vec::new() };
+    let file = loader.project(sources, directory, variable);
+    budget.check().and(file)
 }
 
 /// What Compose would call the project: the last `name` of its files, or else its directory.
 pub fn project_name(sources: &[Source], directory: &str, variable: Variable<'_>) -> String {
     // A file that is wrong is refused when it is loaded.
-    let documents = sources.iter().flat_map(|one| yaml::parse(&one.text).unwrap_or_default());
+    let named = sources.iter().filter(|source| has_name_key(&source.text));
+    let documents = named.flat_map(|one| yaml::parse(&one.text).unwrap_or_default());
     let given = documents.rev().find_map(|document| {
         let name = interpolate::text(document.value["name"].as_str()?, variable, &mut Unset::new());
         name.ok().filter(|name| !name.is_empty())
@@ -48,6 +53,12 @@ pub fn project_name(sources: &[Source], directory: &str, variable: Variable<'_>)
     let name = given.as_deref().or(directory.rsplit('/').next()).unwrap_or_default().to_lowercase();
     let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c), "");
     name.trim_start_matches(['-', '_']).to_owned()
+}
+
+/// Whether a file may have the key `name`. Most have none, and need not be parsed twice.
+fn has_name_key(text: &str) -> bool {
+    let is_in_word = |letter: char| letter.is_alphanumeric() || letter == '_';
+    text.match_indices("name").any(|(start, _)| !text[..start].ends_with(is_in_word))
 }
 
 /// A merged file as YAML that gives the same stack in any directory.
@@ -71,6 +82,7 @@ pub fn print(mut file: Value, directory: &str) -> Result<String, StackError> {
 struct Loader<'a> {
     files: ReadFile<'a>,
     unset: &'a mut Unset,
+    budget: &'a Budget,
     read: usize,
     /// The files whose `include` is being followed.
     including: Vec<String>,
@@ -100,7 +112,12 @@ impl Loader<'_> {
     }
 
     fn documents(&mut self, text: &str, variable: Variable<'_>) -> Result<Vec<Document>, String> {
-        yaml::parse(text)?.into_iter().map(|one| with_values(one, variable, self.unset)).collect()
+        let budget = self.budget;
+        let documents = yaml::parse(text)?;
+        let bytes = documents.iter().map(|document| weight(&document.value)).sum();
+        budget.spend(bytes).map_err(|error| error.to_string())?;
+        let variable = |name: &str| budget.variable(variable, name);
+        documents.into_iter().map(|document| with_values(document, &variable, self.unset)).collect()
     }
 
     /// One document, with all that it extends and includes.
@@ -168,6 +185,7 @@ impl Loader<'_> {
             }
         };
         let mut base = self.service(&path, &other, bases, chain, variable)?;
+        self.budget.spend(weight(&base)).map_err(|error| error.to_string())?;
         let own = ["services", name].map(str::to_owned);
         for key in file.replaced.iter().filter_map(|path| path.strip_prefix(&own)) {
             merge::drop_key(&mut base, key);
@@ -216,7 +234,11 @@ impl Loader<'_> {
         if self.read > MAX_FILES {
             return Err(format!("include and extends read more than {MAX_FILES} files"));
         }
-        let text = (self.files)(path).and_then(decode).map_err(|e| format!("{path}: {e}"))?;
+        let text = self
+            .budget
+            .file(self.files, path)
+            .and_then(decode)
+            .map_err(|e| format!("{path}: {e}"))?;
         Ok(Source { path: path.to_owned(), text })
     }
 }

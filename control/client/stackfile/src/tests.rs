@@ -259,3 +259,18 @@ fn one_anchor_may_serve_many_services() {
     let text = format!("x-common: &common {{ image: web }}\nservices:\n{services}");
     assert_eq!(read_all(&text).unwrap().0.services.len(), 150);
 }
+
+#[test]
+fn small_files_cannot_describe_a_huge_stack() {
+    let large = "x".repeat(1 << 20);
+    let files = |_: &str| Ok(large.clone().into_bytes());
+    let variable = |name: &str| (name == "LARGE").then(|| large.clone());
+    for keys in
+        ["user: $LARGE", "environment: [LARGE]", "extends: base", "security_opt: [seccomp=f]"]
+    {
+        let mut text = "services:\n  base: { image: a, user: $LARGE }\n".to_owned();
+        text.extend((0..70).map(|number| format!("  s{number}: {{ image: a, {keys} }}\n")));
+        let error = read(&text, "/", &files, &variable).err();
+        assert_eq!(error, Some(StackError::TooLarge.to_string()), "{keys}");
+    }
+}

@@ -71,3 +71,21 @@ fn a_new_stack_gets_the_meaning_of_compose_and_a_deployed_one_keeps_that_of_swar
         }
     }
 }
+
+#[test]
+fn an_endless_file_is_rejected_wherever_it_is_named() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yml").display().to_string();
+    for (flag, keys) in [
+        ("--compose-file=/dev/zero", ""),
+        ("--env-file=/dev/zero", ""),
+        ("--detach", "include: [/dev/zero]"),
+        ("--detach", "configs: { c: { file: /dev/zero } }"),
+        ("--detach", "secrets: { s: { file: /dev/zero } }"),
+    ] {
+        fs::write(&file, format!("services: {{ a: {{ image: a }} }}\n{keys}")).unwrap();
+        let (done, _, errors) = outcome(&server, &["stack", "deploy", flag, "-c", &file, "shop"]);
+        assert!(!done && errors.contains("limit of 8 MiB"), "{flag} {keys}: {errors}");
+    }
+}

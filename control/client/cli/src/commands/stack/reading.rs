@@ -11,10 +11,13 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
 use shoal_stackfile::{
     Build, PROJECT_NAME, SecretSource, Source, Stack, StackError, TypedStack, Variable,
+    read_limited,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    env, fs, io,
+    env,
+    fs::File,
+    io,
     path::Path,
 };
 use zeroize::Zeroizing;
@@ -207,18 +210,19 @@ pub(crate) fn secret_content(
 /// Reads a file that a stack file names.
 fn content(directory: &str, name: &str) -> io::Result<Vec<u8>> {
     match name.strip_prefix("~/").zip(env::var_os("HOME")) {
-        Some((rest, home)) => fs::read(Path::new(&home).join(rest)),
-        None => fs::read(Path::new(directory).join(name)),
+        Some((rest, home)) => read_limited(File::open(Path::new(&home).join(rest))?),
+        None => read_limited(File::open(Path::new(directory).join(name))?),
     }
 }
 
 /// Reads a file, or standard input for `-`.
+pub(super) fn read_argument(path: &Path) -> io::Result<Vec<u8>> {
+    if path == Path::new("-") { read_limited(io::stdin()) } else { read_limited(File::open(path)?) }
+}
+
 fn source(path: &Path) -> CliResult<Source> {
     let failed = |e| CliError::io(format!("read {}", path.display()), e);
-    let text = match path == Path::new("-") {
-        true => io::read_to_string(io::stdin()),
-        false => fs::read(path).and_then(shoal_stackfile::decode),
-    };
+    let text = read_argument(path).and_then(shoal_stackfile::decode);
     let absolute = paths::absolute(&path.to_string_lossy()).map_err(failed)?;
     Ok(Source { path: absolute, text: text.map_err(failed)? })
 }

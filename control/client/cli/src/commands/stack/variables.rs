@@ -1,12 +1,12 @@
 //! Where the variables of stack files get their values.
 
-use super::Output;
+use super::{Output, reading::read_argument};
 use crate::error::{CliError, CliResult};
 use shoal_stackfile::{PROJECT_NAME, dotenv};
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
-    env, fs, io,
+    env,
     path::{Path, PathBuf},
 };
 
@@ -41,10 +41,7 @@ impl Variables {
         for path in given.iter().chain(&found) {
             let remedy = found.as_ref().map_or("", |_| " (`--env-file /dev/null` leaves it out)");
             let failed = |e: String| CliError::io(format!("read {}{remedy}", path.display()), e);
-            let text = match path == Path::new("-") {
-                true => io::read_to_string(io::stdin()),
-                false => fs::read(path).and_then(|bytes| dotenv::decode(&bytes)),
-            };
+            let text = read_argument(path).and_then(|bytes| dotenv::decode(&bytes));
             let text = text.map_err(|e| failed(e.to_string()))?;
             let read = dotenv::read(&text, &|name| env::var(name).ok(), &mut of_files);
             if !read.map_err(|e| failed(e.to_string()))?.is_empty() {
