@@ -89,3 +89,18 @@ fn an_endless_file_is_rejected_wherever_it_is_named() {
         assert!(!done && errors.contains("limit of 8 MiB"), "{flag} {keys}: {errors}");
     }
 }
+
+#[test]
+fn an_override_file_is_applied_or_reported() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yml").display().to_string();
+    let second = directory.path().join("docker-compose.override.yaml").display().to_string();
+    fs::write(&file, "services: { a: { image: a } }").unwrap();
+    fs::write(&second, "services: { a: { image: b } }").unwrap();
+    let deploy = ["stack", "deploy", "--resolve-image=never", "-qd", "-c", &file, "shop"];
+    let (done, _, errors) = outcome(&server, &deploy);
+    assert!(done && errors.contains(&format!("Warning: {second} is not applied")), "{errors}");
+    let (done, _, errors) = outcome(&server, &[&deploy[..], &["-c", &second]].concat());
+    assert!(done && !errors.contains("not applied"), "{errors}");
+}

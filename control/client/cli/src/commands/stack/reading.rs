@@ -14,11 +14,12 @@ use shoal_stackfile::{
     read_limited,
 };
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     env,
     fs::File,
     io,
-    path::Path,
+    path::{Path, PathBuf},
 };
 use zeroize::Zeroizing;
 
@@ -53,7 +54,11 @@ impl Project {
         });
         variables.project = variables.get(PROJECT_NAME).or_else(|| Some(compose_name.clone()));
         let (variable, mut unset) = (|name: &str| variables.get(name), BTreeSet::new());
-        let files = |path: &str| content(&directory, path);
+        let read = RefCell::new(Vec::from_iter(sources.iter().map(|source| source.path.clone())));
+        let files = |path: &str| {
+            read.borrow_mut().push(path.to_owned());
+            content(&directory, path)
+        };
         let file = shoal_stackfile::load(&sources, &directory, &files, &variable, &mut unset);
         let mut profiles = args.profile.clone();
         if profiles.is_empty() {
@@ -65,6 +70,11 @@ impl Project {
             output.warn(format!("variables that are not set, and so are empty: {unset}"));
         }
         let mut file = file?;
+        for path in unread_overrides(&args.compose_file, &read.borrow()) {
+            let path = path.to_string_lossy();
+            let argument = shell_words::quote(&path);
+            output.warn(format!("{path} is not applied: add `-c {argument}` to use it"));
+        }
         for list in shoal_stackfile::drop_empty_entries(&mut file)? {
             output.warn_about(list, "an empty entry is ignored");
         }
@@ -190,6 +200,25 @@ impl Project {
         self.stack()?;
         Ok(shoal_stackfile::print(self.file, &self.directory)?)
     }
+}
+
+/// The override files beside the `given` files that were not `read`. Compose applies one unless it
+/// is given files. Shoal does not, since they often have settings for development.
+fn unread_overrides(given: &[PathBuf], read: &[String]) -> BTreeSet<PathBuf> {
+    let read = read.iter().filter_map(|path| Path::new(path).canonicalize().ok());
+    let read = BTreeSet::from_iter(read);
+    let mut unread = BTreeSet::new();
+    for file in given.iter().filter(|file| file.is_file()) {
+        for stem in ["compose", "docker-compose"] {
+            for extension in ["yml", "yaml"] {
+                let path = file.with_file_name(format!("{stem}.override.{extension}"));
+                if path.canonicalize().is_ok_and(|path| !read.contains(&path)) {
+                    unread.insert(path);
+                }
+            }
+        }
+    }
+    unread
 }
 
 /// The content of a secret whose file is relative to a directory.
