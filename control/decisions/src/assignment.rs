@@ -211,10 +211,10 @@ fn image_id<'a>(service: Option<&'a Service>, task: &Task) -> Option<&'a String>
     }
 }
 
-/// Name of a task's service. If the service was removed, it is taken from the task's name: names
-/// contain no dots.
+/// Name of a task's service. If the service was removed, it is taken from the task's name,
+/// `SERVICE.SLOT.ID`.
 fn service_name<'a>(service: Option<&'a Service>, task: &'a str) -> &'a str {
-    service.map_or_else(|| task.split('.').next().unwrap_or_default(), Service::name)
+    service.map_or_else(|| task.rsplitn(3, '.').last().unwrap_or(task), Service::name)
 }
 
 /// Digest of [`assigned_task`] without the specification. It changes whenever the result does, so

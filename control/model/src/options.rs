@@ -368,7 +368,8 @@ impl ServiceOptions {
                 }
             }
             CANARY_OF => {
-                let name = service_name(value).filter(|name| *name != OUTSIDE);
+                let name = service_name(value)
+                    .filter(|name| *name != OUTSIDE && !name.starts_with(crate::GUEST_PREFIX));
                 let name = name.ok_or_else(|| refused(CANARY_OF, "the name of a service"))?;
                 self.canary_mut().of = name.to_owned();
             }
@@ -548,15 +549,24 @@ pub fn node_options(spec: &docker::ServiceSpec, networks: &[&str]) -> BTreeMap<S
     options
 }
 
-/// The text, if it is a valid name of a service.
-pub(crate) fn service_name(text: &str) -> Option<&str> {
+/// The text, if it is a valid name of a service. In a stack it may have dots, but is no address.
+fn service_name(text: &str) -> Option<&str> {
+    let is_name = text.len() <= 63 && text.split('.').all(|label| dns_label(label).is_some());
+    (is_name && text.parse::<IpAddr>().is_err()).then_some(text)
+}
+
+/// The text, if it is a valid name without dots.
+pub(crate) fn dns_label(text: &str) -> Option<&str> {
     let known = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     (!text.is_empty() && text.len() <= 63 && text.chars().all(known)).then_some(text)
 }
 
 /// The name of a service or of a guest.
 fn caller_name(text: &str) -> Option<&str> {
-    service_name(text.strip_prefix(crate::GUEST_PREFIX).unwrap_or(text)).and(Some(text))
+    match text.strip_prefix(crate::GUEST_PREFIX) {
+        Some(guest) => dns_label(guest).and(Some(text)),
+        None => service_name(text),
+    }
 }
 
 /// Reads `NAME=VALUE` or `NAME: VALUE`.

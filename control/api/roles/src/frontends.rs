@@ -49,7 +49,8 @@ impl Scope<'_> {
 
     fn check_shared_name(&self, spec: &ServiceSpec, network: &Network, name: &str) -> Verdict {
         let own = name_of(spec);
-        if name.is_empty() || own.eq_ignore_ascii_case(name) {
+        // With dots, even a full name could replace a public name or `SERVICE.NETWORK`.
+        if name.is_empty() || own.eq_ignore_ascii_case(name) && !name.contains('.') {
             return Ok(());
         }
         // A stack's tasks find their own names first. Other services have no such protection.

@@ -1,5 +1,5 @@
 //! Reads the labels of readiness checks.
-use crate::{OptionError, options::service_name};
+use crate::{OptionError, options::dns_label};
 use serde::{Deserialize, Serialize};
 use shoal_labels::{
     CHECK, CHECK_CLOSE, CHECK_INTERVAL, CHECK_SINGLE, CHECK_TIMEOUT, GROUP, SECOND_CHECK,
@@ -90,7 +90,7 @@ impl Checks {
             }
         }
         let Some(probe) = read(label, CHECK, PROBE_FORMS, Probe::parse)? else { return Ok(None) };
-        let second_name = read(label, SECOND_NAME, NAME_FORMS, service_name)?.map(str::to_owned);
+        let second_name = read(label, SECOND_NAME, NAME_FORMS, dns_label)?.map(str::to_owned);
         let second_probe = read(label, SECOND_CHECK, PROBE_FORMS, Probe::parse)?;
         Ok(Some(Checks {
             probe,
@@ -98,7 +98,7 @@ impl Checks {
             timeout: read(label, CHECK_TIMEOUT, TIME_FORMS, time)?.unwrap_or(DEFAULT_TIMEOUT),
             close: read(label, CHECK_CLOSE, PORT_FORMS, ports)?.unwrap_or_default(),
             is_single: read(label, CHECK_SINGLE, "true or false", flag)?.unwrap_or(false),
-            group: read(label, GROUP, NAME_FORMS, service_name)?.map(str::to_ascii_lowercase),
+            group: read(label, GROUP, NAME_FORMS, dns_label)?.map(str::to_ascii_lowercase),
             second: second_name.zip(second_probe).map(|(name, probe)| SecondName { name, probe }),
         }))
     }

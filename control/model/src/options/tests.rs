@@ -219,3 +219,12 @@ fn connections_wait_for_whole_seconds_and_at_most_two_minutes() {
         assert!(wait(value).unwrap_err().to_string().contains("from 1s to 2m"), "{value}");
     }
 }
+
+#[test]
+fn a_policy_may_name_a_service_with_dots_but_no_address() {
+    let policy = |value: &str| ServiceOptions::parse([(&ALLOW_FROM.to_owned(), &value.to_owned())]);
+    assert_eq!(policy("a.b, php8.2:80").unwrap().policy().unwrap(), ["a.b", "php8.2:80"]);
+    for value in ["10.0.0.1", "a..b", "a.", "guest.a.b"] {
+        assert!(policy(value).is_err(), "{value}");
+    }
+}

@@ -9,7 +9,7 @@ pub(crate) use index::Index;
 use crate::{
     groups::GroupId,
     input::Input,
-    names::service_part,
+    names::service_parts,
     tables::{Endpoints, LocalEndpoint, NodeLinks, lb_table, links, segments, with_own_networks},
 };
 use index::{Key, keys};
@@ -176,7 +176,9 @@ impl<'a> Change<'a> {
         }
         for name in names {
             if let Key::Dns(_, name) = &name {
-                ids.extend(self.index.find(Key::Owns(service_part(name))));
+                for owner in service_parts(name) {
+                    ids.extend(self.index.find(Key::Owns(owner)));
+                }
             }
             ids.extend(self.index.find(name));
         }

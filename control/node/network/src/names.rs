@@ -2,7 +2,7 @@
 mod owners;
 mod scopes;
 
-pub(crate) use owners::service_part;
+pub(crate) use owners::service_parts;
 pub(crate) use scopes::add_scopes;
 
 use ipnetwork::IpNetwork;

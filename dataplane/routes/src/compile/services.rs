@@ -178,13 +178,22 @@ impl<'a> Directory<'a> {
                 scopes.iter().flatten().map(|(net, stack)| (*net, *stack, name.to_owned()));
             keys.find_map(|key| self.by_alias.get(&key).copied())
         };
-        let on_network = || {
-            let (name, network) = name.split_once('.')?;
+        // The same holds for a full name with dots.
+        let by_name = self.by_name.get(name).filter(|service| {
+            let mut networks = scopes.iter().flatten().map(|(network, _)| *network);
+            !name.contains('.')
+                || asker.is_some_and(|asker| asker.stack() == service.stack())
+                || networks.any(|near| service.networks.iter().any(|own| own.name == near))
+        });
+        let split_at = |dot: usize| {
+            let network = &name[dot + 1..];
+            let name = &name[..dot];
             let service = self.by_name.get(name).filter(|s| s.network_called(network).is_some());
             let alias = || self.by_alias.get(&(network, "", name.to_owned())).copied();
             service.map(|service| Some(*service)).or_else(alias)
         };
-        match self.by_name.get(name).map(|s| Some(*s)).or_else(by_alias).or_else(on_network) {
+        let on_network = || name.match_indices('.').find_map(|(dot, _)| split_at(dot));
+        match by_name.map(|s| Some(*s)).or_else(by_alias).or_else(on_network) {
             Some(Some(service)) => self.tasks(service, port),
             Some(None) => {
                 Err(format!("several services have the alias {name}; specify one by name"))

@@ -218,13 +218,14 @@ fn the_address_of_forwardauth_leads_to_tasks_if_it_names_a_service() {
             traefik.enable=false
             [club_auth]
             traefik.enable=false
-            [other]
+            [other_a.b]
             traefik.enable=false"
         ));
         services[1].networks = vec![ServiceNetwork {
             aliases: vec!["auth", "far", "twin", "sso.example"],
             ..network("far")
         }];
+        services[3].labels.push(("com.docker.stack.namespace", "other"));
         services[2].networks[0].aliases = vec!["auth"];
         services[3].networks = vec![ServiceNetwork { aliases: vec!["twin"], ..network("other") }];
         let table = compile(&settings(), &services, &[]);
@@ -242,6 +243,8 @@ fn the_address_of_forwardauth_leads_to_tasks_if_it_names_a_service() {
     assert_eq!(asked("http://far?a"), "far_auth:80 far/?a 2");
     assert_eq!(asked("https://sso.example"), "outside sso.example:443 sso.example/ 1");
     assert_eq!(asked("http://[fd00::1]:9"), "outside fd00::1:9 [fd00::1]:9/ 1");
+    assert_eq!(asked("http://other_a.b.other"), "other_a.b:80 other_a.b.other/ 2");
+    assert_eq!(asked("http://other_a.b"), "outside other_a.b:80 other_a.b/ 1");
     assert!(asked("http://twin").contains("several services have the alias twin"));
 }
 

@@ -322,6 +322,9 @@ fn nothing_of_another_stack_can_be_used() {
     ] {
         refuses(&state, &creation(&more), words);
     }
+    let mut with_dots = network("edge", &[]);
+    with_dots["Name"] = "shop_x.example.org".into();
+    refuses(&state, &creation(&with_dots), "shared network edge");
     let mut named_as_others = network("edge", &["blog_db"]);
     named_as_others["Name"] = "shop_blog_db".into();
     refuses(&state, &creation(&named_as_others), "others use the name blog_db");

@@ -28,8 +28,17 @@ pub(crate) async fn in_task(client: &Client, mut exec: Exec) -> CliResult<u8> {
 /// The first running task of `SERVICE`, `SERVICE.SLOT` or `SERVICE@NODE`, or the task with that id.
 async fn find_task(client: &Client, reference: &str) -> CliResult<Value> {
     let (name, node) = reference.split_once('@').unwrap_or((reference, ""));
-    let (name, slot) = name.split_once('.').unwrap_or((name, ""));
-    let service = match service::get(client, name).await {
+    // A service's name may have dots, so the whole name comes first.
+    let mut found = service::get(client, name).await;
+    let mut slot = "";
+    // A token is denied names that are not its own.
+    if let Err(CliError::Daemon { status: 403 | 404, .. }) = found
+        && let Some((service, last)) = name.rsplit_once('.')
+    {
+        found = service::get(client, service).await;
+        slot = last;
+    }
+    let service = match found {
         Err(error) if error.is_not_found() => {
             let task = client.get(&format!("/tasks/{}", escape(reference))).await;
             return task.map_err(|_| CliError::usage(format!("no such task or service: {name}")));

@@ -55,9 +55,27 @@ fn name(text: &str) -> Verdict {
     check(text.len() <= 63, format!("name must be 63 characters or fewer: {text:?}"))
 }
 
+/// A name that may have several labels. A network's name is the domain of its services.
+fn dotted_name(text: &str) -> Verdict {
+    let is_domain = text.len() <= 63 && text.split('.').all(|label| name(label).is_ok());
+    if is_domain { Ok(()) } else { name(text) }
+}
+
+/// Compose allows dots in a service's name. Here they must follow the stack's name, so that no
+/// service is called `tasks.web` or `guest.laptop`.
+fn service_name(spec: &docker::ServiceSpec) -> Verdict {
+    let text = spec.name.as_deref().unwrap_or_default();
+    let stack = shoal_model::stack_in(spec.labels.as_ref()).filter(|stack| !stack.contains('.'));
+    if stack.is_some_and(|stack| text.starts_with(&format!("{stack}_"))) {
+        dotted_name(text)
+    } else {
+        name(text)
+    }
+}
+
 /// Checks a service's specification, as far as that needs no other object of the cluster.
 pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
-    name(spec.name.as_deref().unwrap_or_default())?;
+    service_name(spec)?;
     size::counts(spec)?;
     let template = spec.task_template.as_ref();
     let template = template.ok_or_else(|| invalid("TaskSpec: missing in service spec"))?;

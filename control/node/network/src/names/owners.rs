@@ -16,7 +16,11 @@ impl<'t> Owners<'t> {
 
     /// Whether callers outside a service's stack may find it by this further name on a network.
     pub(super) fn allows(&self, service: &TableService, network: &str, name: &str) -> bool {
-        let Some(owner) = self.0.get(&service_part(name)) else { return true };
+        let mut owners = service_parts(name).into_iter().filter_map(|part| self.0.get(&part));
+        owners.all(|owner| Self::shares(owner, service, network, name))
+    }
+
+    fn shares(owner: &TableService, service: &TableService, network: &str, name: &str) -> bool {
         if owner.options.stack.is_some() {
             return owner.options.stack == service.options.stack;
         }
@@ -30,9 +34,11 @@ impl<'t> Owners<'t> {
     }
 }
 
-/// The service in a name such as `web`, `tasks.web` or `web.network`, in lower case.
-pub(crate) fn service_part(name: &str) -> String {
+/// The services that a name such as `web`, `tasks.web` or `web.network` may mean, in lower case.
+/// A service's own name may have dots.
+pub(crate) fn service_parts(name: &str) -> Vec<String> {
     let name = name.to_ascii_lowercase();
     let name = name.trim_start_matches("tasks.");
-    name.split_once('.').map_or(name, |(service, _)| service).to_owned()
+    let ends = name.match_indices('.').map(|(dot, _)| dot).chain([name.len()]);
+    ends.map(|end| name[..end].to_owned()).collect()
 }

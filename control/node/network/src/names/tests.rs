@@ -141,3 +141,22 @@ fn ports_are_named_by_label_and_by_number_and_clients_outside_get_the_published_
     expected.add("web", "app", &nodes, &[port("http", 8080), port("80", 8080)]);
     assert_eq!(zone, expected);
 }
+
+#[test]
+fn another_stack_cannot_take_a_name_with_dots() {
+    let service = |stack: &str, host: u8, aliases: &[&str]| TableService {
+        id: stack.into(),
+        name: format!("{stack}_a.b"),
+        vips: vec![at("a", [10, 0, 1, host], aliases)],
+        ports: vec![],
+        options: ServiceOptions { stack: Some(stack.into()), ..ServiceOptions::default() },
+        tasks: vec![],
+    };
+    let names = ["bank_a.b", "bank_a.b.app"];
+    let services = vec![service("bank", 2, &[]), service("shop", 3, &names)];
+    let table = name_table(&NodeTable { services: services.into(), ..node_table() });
+    for name in names {
+        let (addresses, _) = table.find(&["a".to_owned()], name).unwrap();
+        assert_eq!(addresses, [IpAddr::from([10, 0, 1, 2])], "{name}");
+    }
+}

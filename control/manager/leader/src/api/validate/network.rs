@@ -1,5 +1,5 @@
 //! Checks networks.
-use super::{Verdict, check, name, unsupported};
+use super::{Verdict, check, dotted_name, unsupported};
 use crate::error::invalid;
 use shoal_decisions::{check_ipam, check_without_settings};
 use shoal_model::{ControlError, config_from, docker, is_node_local};
@@ -29,12 +29,6 @@ pub(crate) fn network(spec: &docker::NetworkCreateRequest) -> Verdict {
     let driver = ipam.and_then(|i| i.driver.as_deref()).unwrap_or_default();
     unsupported(!["", "default"].contains(&driver), &format!("the IPAM driver {driver:?}"))?;
     check_ipam(spec).map_err(invalid)
-}
-
-/// A network's name is the domain of its services, so it may have several labels.
-fn dotted_name(text: &str) -> Verdict {
-    let is_domain = text.len() <= 63 && text.split('.').all(|label| name(label).is_ok());
-    if is_domain { Ok(()) } else { name(text) }
 }
 
 /// Checks a network on which each node assigns addresses, by a configuration network of its own.

@@ -29,7 +29,7 @@ pub(super) fn labels(
         );
     };
     let has_ports = spec.endpoint_spec.iter().flat_map(|it| &it.ports).any(|it| !it.is_empty());
-    let fix = if super::name(owner).is_err() || spec.name.as_deref() == Some(owner) {
+    let fix = if super::dotted_name(owner).is_err() || spec.name.as_deref() == Some(owner) {
         "specify the full name of another service".to_owned()
     } else if NodeNetwork::exclusive(attachments(spec)) != Some(NodeNetwork::None) {
         "the service must be on the network `none`".to_owned()
@@ -50,7 +50,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn refusal(network: &str, labels: Value) -> String {
-        let container = json!({ "Image": "i", "Labels": { "shoal.network.of": "vpn" } });
+        let container = json!({ "Image": "i", "Labels": { "shoal.network.of": "s_vpn.eu" } });
         let template = json!({ "ContainerSpec": container, "Networks": [{ "Target": network }] });
         let spec = json!({ "Name": "client", "Labels": labels, "TaskTemplate": template });
         let verdict = super::super::service(&serde_json::from_value(spec).unwrap());
@@ -64,6 +64,8 @@ mod tests {
         assert!(refusal("app", group).contains("must be on the network `none`"));
         assert!(refusal("none", json!({})).contains("the same label shoal.placement.group"));
         let limited = json!({ "shoal.placement.group": "g", "shoal.policy.allow-to": "a.example" });
-        assert!(refusal("none", limited).contains("move the label shoal.policy.allow-to to vpn"));
+        assert!(
+            refusal("none", limited).contains("move the label shoal.policy.allow-to to s_vpn.eu")
+        );
     }
 }

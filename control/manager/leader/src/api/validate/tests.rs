@@ -56,3 +56,18 @@ fn placement_preferences_are_bounded() {
     assert_eq!(with(64), Ok(()));
     assert!(with(65).unwrap_err().contains("at most 64 preferences"));
 }
+
+#[test]
+fn a_service_name_may_have_dots_only_after_its_stack() {
+    for (stack, text, is_valid) in [
+        ("s", "s_wazuh.manager", true),
+        ("s", "s_a..b", false),
+        ("s", "guest.laptop", false),
+        ("tasks.s", "tasks.s_web", false),
+    ] {
+        let labels = Some([("com.docker.stack.namespace".to_owned(), stack.to_owned())].into());
+        let spec =
+            docker::ServiceSpec { name: Some(text.to_owned()), labels, ..Default::default() };
+        assert_eq!(service_name(&spec).is_ok(), is_valid, "{text}");
+    }
+}
