@@ -13,6 +13,7 @@ mod registry;
 mod release;
 mod run;
 mod spread;
+mod stack;
 mod start;
 mod update;
 
@@ -42,6 +43,8 @@ pub(crate) enum Part {
     Build,
     /// A project with 1,000 mounted files is deployed
     Project,
+    /// An unchanged stack is deployed, and large stacks are planned
+    Stack,
     /// A single task is updated to an image whose pull takes 20 s
     Update,
 }
@@ -80,6 +83,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Project) {
         rows.extend(project::rows(runs)?);
+    }
+    if wanted(Part::Stack) {
+        rows.extend(stack::rows(runs)?);
     }
     if wanted(Part::Update) {
         rows.extend(update::rows(runs)?);
