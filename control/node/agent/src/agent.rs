@@ -413,6 +413,14 @@ impl Agent {
         self.context.plane.connections(&self.context.description.hostname)
     }
 
+    /// This node's open and recent connections, with the records of these watched services.
+    ///
+    /// # Errors
+    /// When the maps or sockets cannot be read.
+    pub fn connection_records(&self, watched: &[&str]) -> Result<shoal_network::NodeRecords> {
+        self.context.plane.connection_records(watched)
+    }
+
     /// What this node has seen of a watched service, by its id.
     ///
     /// # Errors

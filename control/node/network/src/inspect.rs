@@ -10,7 +10,7 @@ mod service_status;
 mod trace;
 
 pub use connections::OpenConnections;
-pub(crate) use connections::{Sockets, open_connections};
+pub(crate) use connections::{Sockets, is_accepted, open_connections};
 pub(crate) use ejected::ejected_ports;
 pub use ejected::{Ejected, EjectedPort, Standing};
 pub use flows::Flows;

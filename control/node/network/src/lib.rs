@@ -6,8 +6,8 @@
 //! creates the containers' namespaces and veth pairs, and applies the leader's table and its own
 //! endpoints to the load balancer's maps and to the `shoal net` process. [`OwnNetworks`] has the
 //! networks that belong to this node alone, and their files. The pure cores are `tables`,
-//! `incremental`, `services`, `direct`, most of `inspect`, and the readers of clients' requests in
-//! `own_networks`.
+//! `incremental`, `services`, `direct`, `cuts`, most of `inspect`, and the readers of clients'
+//! requests in `own_networks`.
 //!
 //! **Tasks.** A data plane has loops that apply the desired state, watch the `shoal net` process and
 //! sweep ended connections; in a cluster also ones that follow unresponsive nodes, paths and flows,
@@ -19,6 +19,7 @@ mod attachable;
 mod bans;
 mod change_log;
 mod checks;
+mod cuts;
 mod direct;
 mod error;
 mod groups;
@@ -46,6 +47,7 @@ mod unlisted;
 
 pub use attachable::ClusterNetworks;
 pub use bans::Bans;
+pub use cuts::{Evidence, NodeRecords, Prediction};
 pub use error::NetworkError;
 pub use guests::Guests;
 pub use inspect::{

@@ -27,6 +27,7 @@ mod policies;
 mod ports;
 mod programs;
 mod proxy;
+mod records;
 mod requests;
 mod routed;
 mod single;

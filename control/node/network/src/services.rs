@@ -47,23 +47,24 @@ pub(crate) fn service_entries(
             preferred: preferred(service),
             wait_seconds: options.wait_seconds.unwrap_or(0),
             canaries: canaries.remove(service.id.as_str()).unwrap_or_default(),
-            policy: options
-                .allow_from
-                .as_ref()
-                .map(|names_of| PolicyEntry {
-                    services: names_of
-                        .iter()
-                        .filter_map(|name| names.find(service, name))
-                        .map(|from| from.id.clone())
-                        .collect(),
-                    outside: names_of.iter().any(|name| name == OUTSIDE),
-                    ports: allowed_ports(service, &names),
-                    watches: false,
-                })
-                .or_else(|| options.watches_callers.then(watched)),
+            policy: policy_entry(service, &names),
         }
     });
     entries.filter(|entry| any_policy || entry.has_options() || entry.wait_seconds != 0).collect()
+}
+
+/// Who may connect to a service. `None`: everybody.
+pub(crate) fn policy_entry(service: &TableService, names: &Names<'_>) -> Option<PolicyEntry> {
+    let Some(listed) = &service.options.allow_from else {
+        return service.options.watches_callers.then(watched);
+    };
+    let callers = listed.iter().filter_map(|name| names.find(service, name));
+    Some(PolicyEntry {
+        services: callers.map(|caller| caller.id.clone()).collect(),
+        outside: admits_outside(service),
+        ports: allowed_ports(service, names),
+        watches: false,
+    })
 }
 
 /// Whether a service's policy allows the clients of published ports and routes.

@@ -48,12 +48,16 @@ impl Sockets {
 
     pub(crate) fn outgoing(&self) -> impl Iterator<Item = &Established> {
         self.connected.iter().filter(|one| {
-            let (own, other) = (one.local.port(), one.peer.port());
-            // A server that is stopping has connections, and no listener any more.
-            let looks_accepted = own < FIRST_CLIENT_PORT && own < other;
-            !self.listening.contains(&own) && !looks_accepted && one.local.ip() != one.peer.ip()
+            !is_accepted(&self.listening, one.local.port(), one.peer.port())
+                && one.local.ip() != one.peer.ip()
         })
     }
+}
+
+/// Whether a socket with these ports is the server's end of its connection.
+pub(crate) fn is_accepted(listening: &BTreeSet<u16>, own: u16, peer: u16) -> bool {
+    // A server that is stopping has connections, and no listener any more.
+    listening.contains(&own) || own < FIRST_CLIENT_PORT && own < peer
 }
 
 /// Counts each connection at its caller, so that the rows of all nodes can be added.
