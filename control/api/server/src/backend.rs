@@ -117,6 +117,9 @@ pub trait Swarm: Send + Sync + 'static {
     /// Makes a change only in a copy of the state, or fails as [`Swarm::call`] would. Blocks.
     fn rehearse(&self, copy: &mut State, call: ControlCall) -> Result<(), ControlError>;
 
+    /// The routes that the HTTP proxy would have in a copy of the state. Blocks.
+    fn rehearse_routes(&self, copy: &State) -> shoal_routes::RouteTable;
+
     /// Streams the logs of tasks from their nodes. The stream ends after the present lines. With
     /// `follow` it ends when the tasks have ended, and for a service it never ends.
     async fn service_logs(

@@ -5,7 +5,7 @@ use shoal_common::boxed;
 use shoal_model::{
     Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, TraceRequest,
 };
-use shoal_network::{OpenConnections, PortBinding};
+use shoal_network::{NodeRecords, OpenConnections, PortBinding};
 use shoal_policy::Observation;
 use std::sync::Arc;
 
@@ -20,6 +20,9 @@ pub trait Balancing: Send + Sync + 'static {
 
     /// Returns the connections that this node's containers have open. Blocks.
     fn connections(&self) -> Vec<OpenConnections>;
+
+    /// Returns the open and recent connections, with the records of these watched services. Blocks.
+    fn connection_records(&self, watched: &[&str]) -> Result<NodeRecords, ControlError>;
 
     /// Returns what this node has seen of a watched service, by its id. Blocks.
     fn observation(&self, service: &str) -> Result<Observation, ControlError>;

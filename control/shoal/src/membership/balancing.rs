@@ -9,7 +9,7 @@ use shoal_common::boxed;
 use shoal_model::{
     Balancer, BanOutcome, BanRequest, ControlError, FlowLine, FlowTrace, ListedBan, TraceRequest,
 };
-use shoal_network::{OpenConnections, PortBinding};
+use shoal_network::{NodeRecords, OpenConnections, PortBinding};
 use shoal_policy::Observation;
 use std::sync::Arc;
 
@@ -28,6 +28,11 @@ impl Balancing for Membership {
 
     fn connections(&self) -> Vec<OpenConnections> {
         self.with_agent(|agent| agent.connections()).unwrap_or_default()
+    }
+
+    fn connection_records(&self, watched: &[&str]) -> Result<NodeRecords, ControlError> {
+        let records = self.with_agent(|agent| agent.connection_records(watched));
+        records.ok_or_else(|| unavailable(NO_MEMBER))?.map_err(unknown)
     }
 
     fn observation(&self, service: &str) -> Result<Observation, ControlError> {

@@ -175,6 +175,10 @@ impl Swarm for Membership {
         self.working_manager()?.rehearse(copy, call)
     }
 
+    fn rehearse_routes(&self, copy: &State) -> shoal_routes::RouteTable {
+        Manager::rehearse_routes(copy)
+    }
+
     async fn service_logs(
         &self,
         of: LogSelector,

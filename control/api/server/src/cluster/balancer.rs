@@ -103,7 +103,8 @@ impl Cluster {
         Ok((all, missing))
     }
 
-    async fn one_in_time(&self, node: &Node, path: &str) -> Result<Value, String> {
+    /// One node's response, or why it is missing.
+    pub(crate) async fn one_in_time(&self, node: &Node, path: &str) -> Result<Value, String> {
         if node.status.state == NodeState::Down {
             return Err(DOWN.to_owned());
         }

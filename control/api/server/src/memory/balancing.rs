@@ -11,7 +11,7 @@ use shoal_model::{
     Balancer, BanOutcome, BanRequest, ControlError, Flow, FlowEnd, FlowLine, FlowTrace, ListedBan,
     PublishedPort, Timestamp, TraceRequest, TraceStage, Verdict,
 };
-use shoal_network::{OpenConnections, PortBinding};
+use shoal_network::{NodeRecords, OpenConnections, PortBinding};
 use shoal_policy::Observation;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -57,6 +57,10 @@ impl Balancing for MemorySwarm {
 
     fn connections(&self) -> Vec<OpenConnections> {
         Vec::new()
+    }
+
+    fn connection_records(&self, _: &[&str]) -> Result<NodeRecords, ControlError> {
+        Ok(NodeRecords::default())
     }
 
     fn observation(&self, _: &str) -> Result<Observation, ControlError> {

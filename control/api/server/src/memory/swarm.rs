@@ -194,6 +194,10 @@ impl Swarm for MemorySwarm {
         Ok(())
     }
 
+    fn rehearse_routes(&self, _: &State) -> shoal_routes::RouteTable {
+        shoal_routes::RouteTable::default()
+    }
+
     async fn service_logs(
         &self,
         of: LogSelector,

@@ -9,6 +9,7 @@ mod cluster_volumes;
 mod container_files;
 mod container_usage;
 mod containers;
+mod cuts;
 mod dependencies;
 mod diagnosis;
 mod events;
@@ -94,6 +95,7 @@ pub(crate) fn all(features: Vec<FeatureRoute>) -> Router<ApiContext> {
         .merge(balancer::routes())
         .merge(bans::routes())
         .merge(policies::routes())
+        .merge(cuts::routes())
         .merge(http::routes())
         .merge(overlay::routes())
         .merge(diagnosis::routes())

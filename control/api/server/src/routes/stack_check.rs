@@ -1,7 +1,7 @@
 //! Tells whether the cluster would accept a deployment, by making its changes in a copy of the state.
 mod images;
 
-use super::{methods::post, networks, ok, protection, services};
+use super::{cuts, methods::post, networks, ok, protection, services};
 use crate::{
     cluster::Cluster,
     context::ApiContext,
@@ -18,6 +18,7 @@ use shoal_model::{
     ControlCall, DependencyKind, RegistryAuth, State, docker,
     previews::{Deployment, Preview},
 };
+use shoal_network::Prediction;
 use tokio::{sync::Mutex, task::spawn_blocking};
 
 /// Begins the error for a deployment with problems. Clients tell it by that from a failed check.
@@ -53,26 +54,34 @@ async fn check(
         move || {
             let _turn = turn;
             let copy = ctx.read(State::clone)?;
-            Rehearsal { ctx, limits, copy, problems: Vec::new(), drafts: Vec::new() }
+            Rehearsal { ctx, limits, copy, before: None, problems: Vec::new(), drafts: Vec::new() }
                 .run(deployment)
         }
     };
-    let drafts = spawn_blocking(rehearse).await??;
+    let Rehearsed { drafts, prediction } = spawn_blocking(rehearse).await??;
+    let cuts = cuts::predict(&ctx, cluster.as_deref(), prediction).await?;
     let previews = images::complete(&ctx, cluster.as_deref(), drafts).await?;
     let warnings = Vec::from_iter(previews.values().flat_map(|preview| &preview.messages));
-    Ok(ok(json!({ "Warnings": warnings, "Services": previews })))
+    Ok(ok(json!({ "Warnings": warnings, "Services": previews, "Cuts": cuts })))
 }
 
 struct Rehearsal {
     ctx: ApiContext,
     limits: Limits,
     copy: State,
+    /// The copy before its first call. An unchanged stack needs none.
+    before: Option<State>,
     problems: Vec<ApiError>,
     drafts: Vec<Draft>,
 }
 
+struct Rehearsed {
+    drafts: Vec<Draft>,
+    prediction: Option<Prediction>,
+}
+
 impl Rehearsal {
-    fn run(mut self, deployment: Deployment) -> Result<Vec<Draft>, ApiError> {
+    fn run(mut self, deployment: Deployment) -> Result<Rehearsed, ApiError> {
         let secrets = deployment.secrets.into_iter().map(|it| (DependencyKind::Secret, it));
         let configs = deployment.configs.into_iter().map(|it| (DependencyKind::Config, it));
         for (kind, spec) in secrets.chain(configs) {
@@ -101,7 +110,10 @@ impl Rehearsal {
             };
             self.attempt(&what, |it| it.service(spec, auth));
         }
-        self.verdict().map(|()| self.drafts)
+        self.verdict()?;
+        let prepare = |before| cuts::prepare(&self.ctx, &self.limits, before, &self.copy);
+        let prediction = self.before.as_ref().and_then(prepare);
+        Ok(Rehearsed { drafts: self.drafts, prediction })
     }
 
     fn attempt(&mut self, what: &str, change: impl FnOnce(&mut Self) -> Result<(), ApiError>) {
@@ -124,6 +136,7 @@ impl Rehearsal {
 
     fn call(&mut self, call: ControlCall) -> Result<(), ApiError> {
         self.limits.check_in(&self.copy, &call)?;
+        self.before.get_or_insert_with(|| self.copy.clone());
         Ok(self.ctx.swarm.rehearse(&mut self.copy, call)?)
     }
 

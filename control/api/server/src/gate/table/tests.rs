@@ -9,7 +9,7 @@ const ADMIN: [(&str, &str); 5] = [
          /containers/{}/archive /containers/{}/changes /containers/{}/export /containers/{}/top \
          /containers/{}/attach/ws /distribution/{*} /shoal/all/{} \
          /shoal/audit /shoal/backup \
-         /shoal/balancer /shoal/balancer/{} /shoal/bans /shoal/connections \
+         /shoal/balancer /shoal/balancer/{} /shoal/bans /shoal/connections /shoal/connections/recent \
          /shoal/build-contexts/{} \
          /shoal/copies/{}/recovery \
          /shoal/current-volumes /shoal/docker-user-rules /shoal/format /shoal/guest-nodes /shoal/guests \
