@@ -12,7 +12,7 @@ use shoal_tests::{
 use std::{
     collections::BTreeSet,
     fs,
-    net::TcpStream,
+    net::{TcpListener, TcpStream},
     path::Path,
     sync::atomic::{AtomicBool, Ordering},
     thread,
@@ -235,6 +235,65 @@ fn a_stack_with_apt_and_pip_is_watched_gets_its_labels_and_reaches_nothing_else(
         let shown = browser.evaluate(lines)?.to_string();
         ensure!(shown.contains("shop_builder → index2.example: tcp 8000"), "{shown}");
         ensure!(shown.contains("shop_builder → other.example: dns"), "{shown}");
+        Ok(())
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_plan_names_exactly_the_connections_that_its_deployment_cuts() {
+    let (cluster, _outside) = start();
+    let manager = cluster.node(0);
+    let files = fs::canonicalize("policies").unwrap().display().to_string();
+    let listed = Outside::site(9).to_string();
+    let unlisted = Outside::FORBIDDEN.to_string();
+    let deploy = format!("shoal stack deploy -d --resolve-image never shop -c {files}/open.yml");
+    let narrow = format!("LISTED={listed} {deploy} -c {files}/narrow.yml");
+    sh(manager, &deploy);
+    let [db, web, billing] = ["shop_db", "shop_web", "shop_billing"]
+        .map(|service| cluster.wait_for_tasks(service, 1, patiently()).unwrap().remove(0));
+    wait_until(&billing, "db", true);
+    let _listener = in_network_of(db.pid, || TcpListener::bind("0.0.0.0:5432")).unwrap().unwrap();
+    let connect = || TcpStream::connect((db.addresses[0].1, 5432)).unwrap();
+    let _pool = [&billing, &billing, &web].map(|task| in_network_of(task.pid, connect).unwrap());
+    let url = format!("http://{}:8080/", manager.addr());
+    let is_public = || cluster.client(0).run(&["curl", "-fsm2", &url]).unwrap().ok().is_ok();
+
+    let pool = "shop_billing has 2 connections to shop_db:5432";
+    let expected = [
+        pool,
+        "shop_billing had connections to shop_db:80",
+        "had connections to published port 8080 of shop_web",
+        &format!("shop_web had connections to {unlisted}:80"),
+    ];
+    wait_for("the plan", patiently(), || {
+        ensure!(is_public() && reaches(&billing, "db"));
+        ensure!(["db", &listed, &unlisted].iter().all(|host| reaches(&web, host)));
+        let plan = sh(manager, &format!("{narrow} --dry-run 2>&1"));
+        let cuts = BTreeSet::from_iter(plan.lines().filter(|line| line.contains("be rejected")));
+        ensure!(expected.iter().all(|line| plan.contains(line)), "{plan}");
+        ensure!(cuts.len() == expected.len() && !plan.contains("not checked"), "{plan}");
+        Ok(())
+    })
+    .unwrap();
+
+    sh(manager, &narrow);
+    wait_until(&billing, "db", false);
+    wait_until(&web, &unlisted, false);
+    wait_for("the port to close", patiently(), || {
+        ensure!(!is_public());
+        Ok(())
+    })
+    .unwrap();
+    assert!(reaches(&web, "db") && reaches(&web, &listed));
+
+    // The server's node alone knows the pool, too.
+    sh(manager, &deploy);
+    cluster.node(1).kill_daemon().unwrap();
+    wait_for("the plan without the worker", patiently(), || {
+        let plan = sh(manager, &format!("{narrow} --dry-run 2>&1"));
+        let gap = format!("connections on {} were not checked", cluster.node(1).name());
+        ensure!(plan.contains(pool) && plan.contains(&gap), "{plan}");
         Ok(())
     })
     .unwrap();
