@@ -23,7 +23,6 @@ pub mod help;
 mod lines;
 mod moment;
 mod paths;
-mod reference;
 mod sequence;
 mod session;
 mod settings;
@@ -39,6 +38,7 @@ pub use args::{Command, Connection, SupportBundle, SwarmRestore};
 
 use clap::{ArgAction, builder::BoolishValueParser, error::ErrorKind};
 use futures_util::future::LocalBoxFuture;
+use shoal_stack_plan::reference;
 use std::{
     any::TypeId,
     process::{ExitCode, exit},

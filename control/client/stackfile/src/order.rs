@@ -5,33 +5,8 @@ use super::{
     values::{check_keys, flag, texts},
 };
 use serde_json::Value;
+pub use shoal_model::stacks::{Condition, Prerequisite as Need};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// What a service waits for before it is created or updated.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Need {
-    /// The short name of the other service.
-    pub service: String,
-    /// What the other has to reach.
-    pub condition: Condition,
-    /// If not, it also starts when the other has failed or is left out.
-    pub is_required: bool,
-    /// Whether its tasks are replaced when a deployment replaces the other's.
-    pub restarts: bool,
-}
-
-/// The `condition` of an entry of `depends_on`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Condition {
-    /// The other owns the network that this one shares. It only has to exist: the node waits for it.
-    Created,
-    /// `service_started`.
-    Started,
-    /// `service_healthy`.
-    Healthy,
-    /// `service_completed_successfully`.
-    Completed,
-}
 
 pub(super) fn needs(service: &Value) -> Result<Vec<Need>, String> {
     let need = |service: &String, given: &Value| {

@@ -3,15 +3,18 @@ use std::fmt;
 
 /// An image's name with its registry: `docker.io/library/web:1`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ImageName {
-    pub(crate) repository: String,
-    pub(crate) tag: Option<String>,
-    pub(crate) digest: Option<String>,
+pub struct ImageName {
+    /// With its registry.
+    pub repository: String,
+    /// The part after `:`.
+    pub tag: Option<String>,
+    /// The part after `@`.
+    pub digest: Option<String>,
 }
 
 impl ImageName {
     /// Completes what the user typed. An invalid name is refused by the daemon.
-    pub(crate) fn parse(text: &str) -> ImageName {
+    pub fn parse(text: &str) -> ImageName {
         let (name, digest) = text.split_once('@').map_or((text, None), |(n, d)| (n, Some(d)));
         // A colon before the last slash is followed by the registry's port.
         let base = name.rfind('/').map_or(0, |slash| slash + 1);
@@ -34,7 +37,7 @@ impl ImageName {
     }
 
     /// The repository and the tag of an image that gets a new name.
-    pub(crate) fn to_create(text: &str) -> Result<(String, String), String> {
+    pub fn to_create(text: &str) -> Result<(String, String), String> {
         let name = ImageName::parse(text).or_latest();
         match (name.digest, name.tag) {
             (None, Some(tag)) => Ok((name.repository, tag)),
@@ -43,12 +46,12 @@ impl ImageName {
     }
 
     /// Whether it names a repository, and no image in it.
-    pub(crate) fn is_repository(&self) -> bool {
+    pub fn is_repository(&self) -> bool {
         self.tag.is_none() && self.digest.is_none()
     }
 
     /// With the tag `latest`, if it has neither a tag nor a digest.
-    pub(crate) fn or_latest(mut self) -> ImageName {
+    pub fn or_latest(mut self) -> ImageName {
         if self.is_repository() {
             self.tag = Some("latest".to_owned());
         }
@@ -56,7 +59,7 @@ impl ImageName {
     }
 
     /// As users write it: without `docker.io/library/`.
-    pub(crate) fn familiar(&self) -> String {
+    pub fn familiar(&self) -> String {
         let text = self.to_string();
         let short =
             text.strip_prefix("docker.io/").map(|t| t.strip_prefix("library/").unwrap_or(t));
@@ -64,7 +67,7 @@ impl ImageName {
     }
 
     /// The tag as requests have it, or the digest.
-    pub(crate) fn version(&self) -> Option<&str> {
+    pub fn version(&self) -> Option<&str> {
         self.digest.as_deref().or(self.tag.as_deref())
     }
 }
@@ -83,8 +86,20 @@ impl fmt::Display for ImageName {
 }
 
 /// Whether the first part of a name is a registry's host.
-pub(crate) fn is_registry(host: &str) -> bool {
+pub fn is_registry(host: &str) -> bool {
     host.contains(['.', ':']) || host == "localhost"
+}
+
+/// The repository for the images that are built or sent for a service. A service's name may have
+/// capitals and rows of separators, which an image's may not.
+pub fn made_repository(stack: &str, service: &str) -> String {
+    let words = service.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    format!("{stack}_{}", Vec::from_iter(words).join("-")).to_lowercase()
+}
+
+/// `STACK_SERVICE:ID`, a name that never refers to another image.
+pub fn made_name(stack: &str, service: &str, id: &str) -> String {
+    format!("{}:{}", made_repository(stack, service), shoal_common::short_id(id))
 }
 
 #[cfg(test)]

@@ -1,0 +1,50 @@
+//! What the user asks for.
+use crate::Resolve;
+use shoal_bind_mounts::{Adoption, Consents};
+use shoal_files::FileIdentity;
+use shoal_model::{Timestamp, stacks::RevisionNumber};
+use shoal_stackfile::TypedStack;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A deployment of files, or with [`Request::restoring`] a rollback.
+#[derive(Clone, Default)]
+pub struct Request {
+    /// The wanted objects.
+    pub stack: TypedStack,
+    /// The project's directory on the client's machine.
+    pub directory: String,
+    /// A node that reports the same identity for that directory has the project.
+    pub identity: Option<FileIdentity>,
+    /// Whether to remove the services that `stack` lacks.
+    pub prune: bool,
+    /// When to look up tags at their registries.
+    pub resolve: Resolve,
+    /// The images that were built or sent, and that no registry has.
+    pub made_images: BTreeSet<String>,
+    /// What the user accepts for the data.
+    pub consents: Consents,
+    /// The Compose project that the stack takes over.
+    pub adoption: Option<Adoption>,
+    /// The user's command, quoted for a shell. Remedies append flags to it.
+    pub command: String,
+    /// Set if `stack` comes from a revision.
+    pub rollback: Option<Rollback>,
+}
+
+/// The revision that a rollback returns to.
+#[derive(Clone, Debug)]
+pub struct Rollback {
+    /// Its number.
+    pub number: RevisionNumber,
+    /// When it ended, if it did.
+    pub finished: Option<Timestamp>,
+    /// The ids of its loaded images, by the services' keys.
+    pub image_ids: BTreeMap<String, String>,
+}
+
+impl Rollback {
+    /// Whether an object with this creation time is known to have existed in the revision's time.
+    pub(crate) fn has_seen(&self, created: Option<Timestamp>) -> bool {
+        created.zip(self.finished).is_some_and(|(created, finished)| created <= finished)
+    }
+}
