@@ -12,6 +12,7 @@ mod restores;
 mod retention;
 mod revived;
 mod sets;
+mod succession;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +30,7 @@ pub use restores::{Target, choose_snapshot, target, trial_nodes};
 pub use retention::{Rule, expired};
 pub use revived::revived;
 pub use sets::{restorable, saved_with, with_siblings};
+pub use succession::under_present_names;
 
 use crate::{
     protection::{self, check_managers},
@@ -153,9 +155,13 @@ fn may_have_unnamed_data(spec: &docker::ServiceSpec) -> bool {
     let service = Service::new(String::new(), spec.clone(), Timestamp::default());
     let mounts = spec.task_template.iter().flat_map(mounts_of).filter(gaps::holds_data);
     let sources = Vec::from_iter(mounts.map(|it| it.source.as_deref().unwrap_or_default()));
-    let is_saved = |path: &String| service.is_single() || data::kept_path(&service, path).is_some();
-    let has_path = data::written_paths(&service).iter().any(is_saved);
+    let has_path = data::written_paths(&service).iter().any(|path| can_save_path(&service, path));
     !service.mode().is_global() && (has_path || sources.is_empty() || sources.contains(&""))
+}
+
+/// Whether all tasks of the service write this host path on one node.
+pub(crate) fn can_save_path(service: &Service, path: &str) -> bool {
+    service.is_single() || !service.mode().is_global() && data::kept_path(service, path).is_some()
 }
 
 fn history(state: &State, series: &str) -> History {
@@ -304,7 +310,12 @@ pub fn hold(state: &State, name: &str, held: bool) -> Vec<Change> {
 }
 
 /// Removes the histories of series that nothing has asked for since a week, or all without settings.
+/// The history of a renamed service passes to its successor first.
 pub fn outdated(state: &State, now: Timestamp) -> Vec<Change> {
+    let passed = succession::pass_on(state);
+    if !passed.is_empty() {
+        return passed;
+    }
     let wanted = settings(state).map(|settings| series(state, &settings));
     let is_kept = |(key, history): &(&str, History)| {
         let is_recent = history.backup.succeeded.is_some_and(|time| now.since(time) < WEEK);

@@ -1,10 +1,10 @@
 //! The volumes and images that services need, whether or not they have a container now.
 //!
 //! [`crate::network_user`] does the same for networks.
-use crate::volumes::anonymous;
 use shoal_model::{
     Node, Service, State, UpdateState,
     binds::{FilesImage, mounts_of},
+    data::{AnonymousOwner, DataId},
     docker,
 };
 use shoal_template::{Context, expand};
@@ -19,8 +19,8 @@ pub struct Needs {
     volumes: BTreeSet<String>,
     /// Names with [`ANY_SLOT`]. A service that was scaled down returns to its higher slots.
     slot_volumes: BTreeSet<String>,
-    /// Ids of the services that keep their anonymous volumes.
-    anonymous_owners: BTreeSet<String>,
+    /// The owners whose anonymous volumes a service keeps.
+    anonymous_owners: BTreeSet<AnonymousOwner>,
     images: BTreeSet<String>,
     /// A stack's history is unreadable, so it may need any image.
     has_all_images: bool,
@@ -43,9 +43,7 @@ pub fn needs(state: &State, node_id: &str) -> Needs {
             }
         }
         needs.images.extend(service.image_id.iter().chain(&service.previous_image_id).cloned());
-        if anonymous::are_kept(service) {
-            needs.anonymous_owners.insert(service.id.clone());
-        }
+        needs.anonymous_owners.extend(AnonymousOwner::kept_by(service));
     }
     match shoal_model::stacks::retained_images(state) {
         Ok(images) => needs.images.extend(images),
@@ -72,9 +70,9 @@ pub(crate) fn mounts_volume(service: &Service, node: &Node, volume: &str) -> boo
 impl Needs {
     /// Whether the volume with this name is needed.
     pub fn has_volume(&self, name: &str) -> bool {
-        let owner = name.strip_prefix("anonymous.").and_then(|rest| rest.split('.').next());
+        let owner = AnonymousOwner::of_data(&DataId::parse(name));
         self.volumes.contains(name)
-            || owner.is_some_and(|owner| self.anonymous_owners.contains(owner))
+            || owner.is_some_and(|owner| self.anonymous_owners.contains(&owner))
             || self.slot_volumes.iter().any(|pattern| is_of_some_slot(pattern, name))
     }
 

@@ -9,6 +9,7 @@ mod tests;
 pub use findings::findings;
 pub(crate) use kinds::Kind;
 pub use labels::{CannotKeep, Omission, after_rollback, carry, inherited};
+pub(crate) use records::data_of;
 pub use records::{UnprotectError, after_update, before_removal, plan, unprotect};
 
 use crate::{

@@ -18,8 +18,9 @@
 //! | `course` | the order of those steps, further attempts, and giving up |
 //! | `generations` | finds claims that are behind the copies, as after a restore |
 //! | `sharing` | the volumes and services that have to stay on one node |
+//! | `succession` | whether a service has the data that a removed one had |
 //! | `starts` | what a node checks before it starts a task on its volumes |
-pub(crate) mod anonymous;
+pub mod anonymous;
 mod choice;
 mod claims;
 pub mod course;
@@ -31,6 +32,7 @@ pub mod moves;
 mod placement;
 pub(crate) mod sharing;
 pub mod starts;
+pub(crate) mod succession;
 #[cfg(test)]
 mod tests;
 
@@ -45,3 +47,8 @@ pub(crate) use mounts::{
 };
 pub use placement::suitable_nodes;
 pub(crate) use placement::{Constraints, Placement, Volumes, Wait};
+
+/// Whether the node has version 0.5.0 or an earlier one.
+fn predates_data_ids(node: &shoal_model::Node) -> bool {
+    node.description.as_ref().is_some_and(|description| !description.knows_data_ids)
+}

@@ -1,5 +1,6 @@
 //! The assignment of a node: its tasks, and the table for its data plane.
 use crate::{
+    data::AnonymousOwner,
     dependency::{Content, Payload},
     objects::{NetAddresses, Network},
     options::ServiceOptions,
@@ -59,6 +60,12 @@ pub struct AssignedTask {
 }
 
 impl AssignedTask {
+    /// The owner of the anonymous volumes that it keeps.
+    pub fn anonymous_owner(&self) -> AnonymousOwner {
+        let label = self.service_labels.get(shoal_labels::ANONYMOUS_OF);
+        AnonymousOwner::new(&self.task.service_id, label)
+    }
+
     /// What another node needs to fetch the image of the task's successor ahead of time.
     pub fn for_image(service: &crate::Service, task: &Task) -> AssignedTask {
         AssignedTask {

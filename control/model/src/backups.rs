@@ -84,6 +84,19 @@ pub struct History {
     /// The latest date of a snapshot that was in the future when a later backup began.
     #[serde(rename = "MisdatedNano", skip_serializing_if = "Option::is_none")]
     pub misdated: Option<Timestamp>,
+    /// The names that the series had under earlier services, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<FormerSeries>,
+}
+
+/// An earlier name of a series.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct FormerSeries {
+    /// The name.
+    pub name: String,
+    /// The [order](Snapshot::order) of its last snapshot. An unrelated service may reuse the name.
+    pub until: i64,
 }
 
 /// What a backup holds.
@@ -256,9 +269,22 @@ pub struct Snapshot {
     /// clock has gone back. Versions up to 0.5.0 wrote none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sequence: Option<i64>,
+    /// Its series in the repository, if its service was renamed since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saved_as: Option<String>,
 }
 
 impl Snapshot {
+    /// Its series in the repository.
+    pub fn stored_series(&self) -> &str {
+        self.saved_as.as_deref().unwrap_or(&self.series)
+    }
+
+    /// Whether a user means its present or its former series by this name.
+    pub fn is_named(&self, name: &str) -> bool {
+        is_named(&self.series, name) || is_named(self.stored_series(), name)
+    }
+
     /// Greater for a snapshot that was made later.
     pub fn order(&self) -> i64 {
         self.sequence.unwrap_or(self.time.0)

@@ -58,11 +58,6 @@ pub fn seed_of(mount: &docker::Mount) -> Option<&str> {
     mount.volume_options.as_ref()?.labels.as_ref()?.get(shoal_labels::SEED).map(String::as_str)
 }
 
-/// The start of the names of a slot's kept anonymous volumes.
-pub fn anonymous_prefix(service_id: &str, slot: u64) -> String {
-    format!("anonymous.{service_id}.{slot}.")
-}
-
 /// The name of an image with project files: `STACK_files-CONTENT:ID`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FilesImage {

@@ -1,5 +1,8 @@
 //! The protection that volumes keep when their service is removed or stops mounting them.
-use crate::RecordKind;
+use crate::{
+    RecordKind,
+    data::{DataId, NodeId},
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -7,11 +10,13 @@ use std::collections::BTreeMap;
 pub const PROTECTIONS: RecordKind<Protection> = RecordKind::new("protected-volumes");
 
 /// What one service's labels last asked for one volume.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Protection {
-    /// Name of the volume, or a host path.
-    pub volume: String,
+    /// The protected data.
+    pub volume: DataId,
+    /// The node of a host path. Versions up to 0.5.0 wrote none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeId>,
     /// Name of the service, which may have been removed.
     pub service: String,
     /// The service's standby and backup labels.

@@ -1,5 +1,5 @@
 //! Which node has the current copy of a local volume.
-use crate::objects::Node;
+use crate::{data::DataId, objects::Node};
 use serde::{Deserialize, Serialize};
 pub use shoal_labels::DISPOSABLE as DISPOSABLE_LABEL;
 
@@ -63,6 +63,11 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl VolumeClaim {
+    /// What is claimed.
+    pub fn data(&self) -> DataId {
+        DataId::parse(&self.volume)
+    }
+
     /// The claims on one volume in a sorted list.
     pub fn on<'a>(claims: &'a [VolumeClaim], volume: &str) -> &'a [VolumeClaim] {
         let rest = &claims[claims.partition_point(|claim| claim.volume.as_str() < volume)..];

@@ -185,6 +185,11 @@ impl Scope<'_> {
         if users.peek().is_some() {
             return users.any(|service| self.has_service(service));
         }
+        let is_complete = !self.state.nodes.values().any(|node| node.has_unreported_volumes());
+        let has_none = |owner| !shoal_decisions::anonymous::exist(self.state, &owner);
+        if is_complete && AnonymousOwner::parse(owner).is_some_and(has_none) {
+            return true;
+        }
         matches!(FORMER_OWNERS.get(self.state, owner),
             Ok(Some(former)) if self.has(&former.service, former.stack.as_deref()))
     }

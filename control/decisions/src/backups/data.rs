@@ -2,14 +2,15 @@
 use super::{has_at_hand, history};
 use crate::{
     schedules::label,
-    volumes::{anonymous, claim_of_service, host_paths, owned_by_slot},
+    volumes::{anonymous, host_paths, owned_by_slot, succession::claim_for},
 };
 use shoal_common::clean_path;
 use shoal_labels::BACKUP_EXCLUDE;
 use shoal_model::{
     Node, NodeState, Service, State, Task, TaskState,
     backups::{HISTORIES, MAX_ANONYMOUS_PATH, Part, Place, volume_and_service},
-    binds::{anonymous_prefix, is_within},
+    binds::is_within,
+    data::AnonymousOwner,
     docker,
 };
 use std::collections::BTreeSet;
@@ -148,7 +149,7 @@ impl<'a> Slot<'a, '_> {
     fn add_volumes(&mut self) {
         for volume in owned_by_slot(self.service, self.number) {
             let series = self.series(Part::Volume(&volume));
-            let claim = claim_of_service(self.state, self.service, &volume);
+            let claim = claim_for(self.state, self.service, &volume);
             // The claim of a service without tasks lapses with its volume, which its backups outlast.
             if claim.is_some() || self.number == 1 && self.is_known(&series) {
                 let node = claim.and_then(|(_, node)| node).filter(|it| has_at_hand(it, &volume));
@@ -167,7 +168,7 @@ impl<'a> Slot<'a, '_> {
                 continue;
             }
             let series = self.series(Part::HostPath(path));
-            let claim = kept.as_ref().and_then(|it| claim_of_service(self.state, self.service, it));
+            let claim = kept.as_ref().and_then(|it| claim_for(self.state, self.service, it));
             self.is_recovering &= claim.is_none_or(|(claim, _)| claim.volume != *path);
             let last_used = self.task().and_then(|task| node_of(self.state, task));
             let node = match (claim, last_used) {
@@ -204,7 +205,7 @@ impl<'a> Slot<'a, '_> {
             let service = self.service.name();
             let series =
                 self.series(Part::Anonymous { service, slot: self.number, target: &target });
-            let prefix = anonymous_prefix(&self.service.id, self.number);
+            let prefix = AnonymousOwner::of(self.service).slot_prefix(self.number);
             let container = container.map(|container| container.id.clone());
             let place = Place::Anonymous { container, prefix, target };
             if self.awaits_recovery(&series) {

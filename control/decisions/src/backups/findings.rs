@@ -4,12 +4,12 @@ use crate::{
     diagnosis::{finding, list},
     protection::{claimed_by_slot, utc},
     schedules::label,
-    volumes::host_paths::quoted,
 };
 use shoal_labels::{BACKUP, STANDBY};
 use shoal_model::{
     Fault, Finding, Service, Severity, State, Timestamp,
     backups::{BackupOverview, SeriesStatus, volume_and_service},
+    data::DataId,
 };
 use std::time::Duration;
 
@@ -90,6 +90,7 @@ fn object(series: &str) -> String {
 /// A series as one word of a command. An image can give its volumes any path.
 fn argument(series: &str) -> String {
     let plain = series.replace(['@', ':'], "");
+    let quoted = |name: &str| DataId::parse(name).quoted();
     if quoted(&plain) == plain { series.to_owned() } else { quoted(series).replace('`', "?") }
 }
 

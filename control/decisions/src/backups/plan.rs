@@ -10,7 +10,7 @@ use shoal_labels::ANONYMOUS;
 use shoal_model::{
     Change, Object, Service, State, Task, Timestamp,
     backups::{Part, Place, RestoreRequest, Snapshot, volume_and_service},
-    binds::anonymous_prefix,
+    data::AnonymousOwner,
 };
 
 /// A restore of one set.
@@ -57,7 +57,7 @@ fn place(service: Option<&Service>, part: Part<'_>) -> Option<Place> {
             Some(Place::HostPath { kept: kept_path(service?, &path), path })
         }
         Part::Anonymous { slot, target, .. } => {
-            let prefix = anonymous_prefix(&service?.id, slot);
+            let prefix = AnonymousOwner::of(service?).slot_prefix(slot);
             Some(Place::Anonymous { container: None, prefix, target: target.to_owned() })
         }
     }

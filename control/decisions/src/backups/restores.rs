@@ -6,11 +6,11 @@ use super::{
 };
 use crate::{
     protection::{check_host, check_version},
-    volumes::{Constraints, anonymous, claim_of_service, local_volumes},
+    volumes::{Constraints, anonymous, local_volumes, succession::claim_for},
 };
 use shoal_model::{
     Node, NodeState, State, Task, TaskState,
-    backups::{Part, RestoreRequest, Snapshot, is_named, volume_and_service},
+    backups::{Part, RestoreRequest, Snapshot, volume_and_service},
 };
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ pub fn choose_snapshot(
     id: Option<&str>,
     cluster: &str,
 ) -> Result<Snapshot, String> {
-    all.retain(|one| is_named(&one.series, name) && id.is_none_or(|id| one.id.starts_with(id)));
+    all.retain(|one| one.is_named(name) && id.is_none_or(|id| one.id.starts_with(id)));
     if all.iter().any(|one| one.cluster == cluster) {
         all.retain(|one| one.cluster == cluster);
     }
@@ -71,7 +71,7 @@ pub fn target(state: &State, series: &str, request: &RestoreRequest) -> Result<T
     let service = state.service_named(service);
     let kept = service.and_then(|service| kept_path(service, volume));
     let volume = request.rename.clone().or(kept).unwrap_or_else(|| volume.to_owned());
-    let claim = service.and_then(|service| claim_of_service(state, service, &volume));
+    let claim = service.and_then(|service| claim_for(state, service, &volume));
     let claim = claim.or_else(|| state.volume_claims(&volume).pop().filter(|_| service.is_none()));
     let home = claim.map_or_else(|| unclaimed_home(state, series), |(_, node)| node);
     let former = claim.map(|(claim, node)| node.map_or(&*claim.removed_node, Node::hostname));

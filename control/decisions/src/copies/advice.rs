@@ -10,11 +10,17 @@ use crate::{
 use shoal_common::kept_volumes::Reason;
 use shoal_model::{
     State, Timestamp, VolumeClaim,
+    backups::{HISTORIES, volume_and_service},
     copies::{CopyKind, ListedCopy},
+    data::DataId,
 };
 
 /// The first ways out for a task whose volume is out of reach. `None` if there is no other copy.
 pub(crate) fn advice(state: &State, volume: &str) -> Option<String> {
+    let data = DataId::parse(volume);
+    if !data.abilities().can_be_copied {
+        return from_backup(state, &data);
+    }
     let copies = list(state, &Reports::new(), Some(volume)).copies;
     let first = |kind: CopyKind| copies.iter().find(|copy| copy.kind == kind);
     if copies.iter().all(|copy| copy.kind == CopyKind::Current) {
@@ -30,6 +36,17 @@ pub(crate) fn advice(state: &State, volume: &str) -> Option<String> {
         ways.push(format!("use the backup of {}: `shoal backup restore {volume}`", utc(time)));
     }
     Some(ways.join(", or "))
+}
+
+/// A backup is the only other copy of a host path. It is named after the mounted part.
+fn from_backup(state: &State, path: &DataId) -> Option<String> {
+    HISTORIES.entries(state).into_iter().find_map(|(series, history)| {
+        let (part, service) = volume_and_service(series);
+        let part = DataId::parse(part);
+        let time = utc(history.backup.succeeded?);
+        (path.contains(&part) && state.service_named(service).is_some())
+            .then(|| format!("use the backup of {time}: `shoal backup restore {}`", part.quoted()))
+    })
 }
 
 /// The advice while a working standby is taking over all of these volumes.

@@ -10,6 +10,7 @@ use shoal_model::{
     Node, NodeState, State,
     backups::{HISTORIES, volume_and_service},
     copies::{CopyKind, CopyList, ListedCopy},
+    data::DataId,
     standby::{Pair, StandbyCopy},
 };
 use std::{cmp::Reverse, collections::BTreeSet};
@@ -62,7 +63,7 @@ fn on_nodes(state: &State, volume: &str) -> Vec<ListedCopy> {
         copies.iter_mut().for_each(|copy| copy.generation = 0);
     }
     // The same path on another host usually has unrelated data.
-    if shoal_model::binds::is_host_path(volume) {
+    if !DataId::parse(volume).abilities().has_cluster_wide_name {
         return copies;
     }
     for node in state.nodes.values() {

@@ -131,6 +131,7 @@ fn a_wrong_date_never_chooses_the_copy_to_recover_from() {
             time: Timestamp(world.now.0 + hours * 3_600 * SECOND),
             sequence: Some(number),
             size: 1,
+            saved_as: None,
         }));
         let mut all = list(&world.state, &reports, Some("rows"));
         add_snapshots(&world.state, &mut all, Some(&snapshots));

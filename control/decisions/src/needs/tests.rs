@@ -3,7 +3,7 @@ use crate::{
     Revision,
     testing::{World, volume},
 };
-use shoal_model::{Change, ObjectKind, binds::anonymous_prefix};
+use shoal_model::{Change, ObjectKind, data::AnonymousOwner};
 
 fn container(spec: &mut docker::ServiceSpec) -> &mut docker::TaskSpecContainerSpec {
     spec.task_template.get_or_insert_default().container_spec.get_or_insert_default()
@@ -41,7 +41,7 @@ fn a_removed_service_needs_nothing() {
 #[test]
 fn anonymous_volumes_are_needed_if_the_service_keeps_them() {
     let mut world = with_service(0, "rows");
-    let name = format!("{}data", anonymous_prefix("svc-db", 2));
+    let name = format!("{}data", AnonymousOwner::new("svc-db", None).slot_prefix(2));
     assert!(!needs(&world.state, "n1").has_volume(&name));
     world.set_service("db", |service| {
         service.spec.labels = Some([(shoal_labels::ANONYMOUS.into(), "keep".into())].into());

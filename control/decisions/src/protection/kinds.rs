@@ -1,7 +1,7 @@
 //! The two kinds of protection, and their labels.
 use crate::schedules::label;
 use shoal_labels::{BACKUP, BACKUP_EXCLUDE, BACKUP_KEEP, STANDBY, STANDBY_PAUSE, STANDBY_TAKEOVER};
-use shoal_model::docker::ServiceSpec;
+use shoal_model::{data::DataId, docker::ServiceSpec};
 use std::{collections::BTreeMap, fmt};
 
 pub(super) type Labels = BTreeMap<String, String>;
@@ -20,6 +20,16 @@ impl Kind {
         match self {
             Kind::Standby => STANDBY,
             Kind::Backups => BACKUP,
+        }
+    }
+
+    /// A standby follows claims, which anonymous volumes do not get.
+    pub(super) fn covers(self, data: &DataId) -> bool {
+        match self {
+            Kind::Standby => {
+                data.abilities().can_be_copied && !matches!(data, DataId::Anonymous(_))
+            }
+            Kind::Backups => true,
         }
     }
 

@@ -1,15 +1,19 @@
 //! Gives a new specification the protection that its data had, so that no omission ends it.
 use super::{
     kinds::{Kind, Labels, shown},
-    records::{data_of, is_orphan},
+    records::{data_of, is_orphan, is_same_data, node_of},
 };
-use crate::{backups, schedules::label, standby, volumes::mounts_data};
+use crate::{
+    backups,
+    schedules::label,
+    standby,
+    volumes::{Constraints, anonymous, mounts_data, succession::Site},
+};
 use shoal_model::{
     Service, State, Timestamp,
-    binds::is_host_path,
     bugs::{self, Bug},
     docker::ServiceSpec,
-    protection::PROTECTIONS,
+    protection::{PROTECTIONS, Protection},
 };
 
 /// What it means that an update lacks a label which the service has.
@@ -47,6 +51,11 @@ pub fn carry(
     let mut messages = Vec::new();
     if bugs::active(Bug::DropProtection) && omission == Omission::Keeps {
         return Ok(messages);
+    }
+    if let Some(present) = present
+        && omission == Omission::Keeps
+    {
+        anonymous::keep_owner(present, spec);
     }
     let name = spec.name.clone().unwrap_or_default();
     let of_volumes = inherited(state, spec);
@@ -117,21 +126,36 @@ pub fn inherited(state: &State, spec: &ServiceSpec) -> Labels {
     if records.is_empty() {
         return labels;
     }
-    let service = Service::new(String::new(), spec.clone(), Timestamp::default());
+    let present = spec.name.as_deref().and_then(|name| state.service_named(name));
+    let id = present.map_or_else(String::new, |service| service.id.clone());
+    let service = Service::new(id, spec.clone(), Timestamp::default());
     let data = data_of(state, &service);
-    // Unrelated services often use one host path, such as /data, on different nodes.
     records.retain(|record| {
         data.contains(&record.volume)
             && (record.service == service.name()
-                || !is_host_path(&record.volume) && is_orphan(state, record))
+                || is_orphan(state, record) && will_have(state, &service, record))
     });
     records.sort_by_key(|record| record.service != service.name());
     for kind in Kind::ALL {
-        if let Some(record) = records.iter().find(|it| it.labels.contains_key(kind.switch())) {
+        let mut covered = records.iter().filter(|record| kind.covers(&record.volume));
+        if let Some(record) = covered.find(|it| it.labels.contains_key(kind.switch())) {
             labels.extend(record.labels.clone().into_iter().filter(|(name, _)| kind.has(name)));
         }
     }
     labels
+}
+
+/// Without a claim or a task, only its constraints tell whether a service will write a host path.
+fn will_have(state: &State, service: &Service, record: &Protection) -> bool {
+    if record.volume.abilities().has_cluster_wide_name {
+        return true;
+    }
+    if Site::of(state, service, &record.volume) != Site::Open {
+        return backups::can_save_path(service, &record.volume)
+            && is_same_data(state, record, service);
+    }
+    let node = node_of(state, record).and_then(|node| state.nodes.get(&node.0));
+    service.is_single() && node.is_some_and(|node| Constraints::of(service).admit(node))
 }
 
 /// The previous specification with the protection that was turned on since. A rollback can be

@@ -3,12 +3,12 @@ use super::{kinds::Kind, wants_protection};
 use crate::{
     copies,
     standby::Reports,
-    volumes::{host_paths, owned_by_slot},
+    volumes::{anonymous, host_paths, owned_by_slot, succession::Site},
 };
 use shoal_labels::{BACKUP, STANDBY};
 use shoal_model::{
-    Change, Service, State,
-    binds::is_host_path,
+    Change, Service, State, VolumeClaim,
+    data::{AnonymousOwner, DataId, NodeId},
     protection::{PROTECTIONS, Protection},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,20 +41,33 @@ impl Records {
         for kind in Kind::ALL.into_iter().filter(|kind| kind.is_mentioned(&service.spec)) {
             for volume in data_of(state, service) {
                 self.end(state, service, &volume, kind);
-                if kind.is_on(&service.spec) {
-                    let record = self.0.entry(format!("{volume}@{}", service.name())).or_default();
-                    record.volume = volume;
-                    record.service = service.name().to_owned();
+                if kind.is_on(&service.spec) && kind.covers(&volume) {
+                    let record = self.entry(&volume, service.name());
                     record.labels.extend(kind.labels_of(&service.spec));
+                    if !volume.abilities().has_cluster_wide_name
+                        && let Site::On(node) = Site::of(state, service, &volume)
+                    {
+                        record.node = Some(node);
+                    }
                 }
             }
         }
     }
 
-    fn end(&mut self, state: &State, service: &Service, volume: &str, kind: Kind) {
+    fn entry(&mut self, volume: &DataId, service: &str) -> &mut Protection {
+        self.0.entry(format!("{volume}@{service}")).or_insert_with(|| Protection {
+            volume: volume.clone(),
+            node: None,
+            service: service.to_owned(),
+            labels: BTreeMap::new(),
+        })
+    }
+
+    fn end(&mut self, state: &State, service: &Service, volume: &DataId, kind: Kind) {
         let from = self.0.range_mut(format!("{volume}@")..).map(|(_, record)| record);
-        for record in from.take_while(|record| record.volume == volume) {
-            if record.service == service.name() || !is_host_path(volume) && is_orphan(state, record)
+        for record in from.take_while(|record| record.volume == *volume) {
+            if record.service == service.name()
+                || is_orphan(state, record) && is_same_data(state, record, service)
             {
                 record.labels.retain(|name, _| !kind.has(name));
             }
@@ -84,15 +97,19 @@ pub fn plan(state: &State, reports: &Reports) -> Vec<Change> {
         records.follow(state, service);
     }
     let mut changes = records.into_changes(state);
+    changes.extend(anonymous::forget_owners(state));
     changes.truncate(MAX_CHANGES);
     changes
 }
 
 /// Nodes do not report every host path, so only the operator ends the protection of a path.
-fn is_gone(state: &State, reports: &Reports, volume: &str) -> bool {
-    !is_host_path(volume)
+fn is_gone(state: &State, reports: &Reports, volume: &DataId) -> bool {
+    if let Some(owner) = AnonymousOwner::of_data(volume) {
+        return !anonymous::exist(state, &owner);
+    }
+    volume.abilities().is_managed
         && state.volume_claims(volume).is_empty()
-        && copies::list(state, reports, Some(volume)) == Default::default()
+        && copies::list(state, reports, Some(volume.as_str())) == Default::default()
 }
 
 /// The changes that go with an update, whose specification has been through [`carry`](super::carry).
@@ -103,8 +120,9 @@ pub fn after_update(state: &State, present: &Service, updated: &Service) -> Vec<
     }
     let mut records = Records::of(state);
     records.follow(state, present);
-    let has_dropped_its_data = data_of(state, updated).is_empty();
+    let data = data_of(state, updated);
     for kind in Kind::ALL {
+        let has_dropped_its_data = !data.iter().any(|data| kind.covers(data));
         let is_removed = kind.is_on(&present.spec) && !kind.is_mentioned(&updated.spec);
         if kind.is_declined(&updated.spec) || is_removed && !has_dropped_its_data {
             for record in records.0.values_mut().filter(|it| it.service == present.name()) {
@@ -120,7 +138,7 @@ pub fn after_update(state: &State, present: &Service, updated: &Service) -> Vec<
 pub fn before_removal(state: &State, service: &Service) -> Vec<Change> {
     let mut records = Records::of(state);
     records.follow(state, service);
-    records.into_changes(state)
+    [records.into_changes(state), anonymous::before_removal(state, service)].concat()
 }
 
 /// Ends the protection that a volume has kept although no service's labels ask for it.
@@ -129,7 +147,7 @@ pub fn before_removal(state: &State, service: &Service) -> Vec<Change> {
 /// If there is no such protection.
 pub fn unprotect(state: &State, volume: &str) -> Result<Vec<Change>, UnprotectError> {
     let mut records = Records::of(state);
-    records.0.retain(|_, record| record.volume == volume);
+    records.0.retain(|_, record| record.volume.as_str() == volume);
     let mut refusal = UnprotectError::NotProtected(volume.to_owned());
     for record in records.0.values_mut() {
         refusal = UnprotectError::Labelled(record.service.clone());
@@ -144,12 +162,31 @@ pub fn unprotect(state: &State, volume: &str) -> Result<Vec<Change>, UnprotectEr
     if changes.is_empty() { Err(refusal) } else { Ok(changes) }
 }
 
-/// The volumes and host paths that a service's labels apply to.
-pub(super) fn data_of(state: &State, service: &Service) -> BTreeSet<String> {
+/// The data that a service's labels apply to.
+pub(crate) fn data_of(state: &State, service: &Service) -> BTreeSet<DataId> {
     let tasks = state.tasks_of_service(&service.id);
     let slots: BTreeSet<u64> = tasks.map(|task| task.slot).chain([1]).collect();
     let volumes = slots.into_iter().flat_map(|slot| owned_by_slot(service, slot));
-    volumes.chain(service.spec.task_template.iter().flat_map(host_paths::written)).collect()
+    let paths = service.spec.task_template.iter().flat_map(host_paths::written);
+    volumes.chain(paths).map(DataId::from).chain(anonymous::of_service(state, service)).collect()
+}
+
+/// Whether a service that mounts data with the record's name has the record's data.
+pub(super) fn is_same_data(state: &State, record: &Protection, service: &Service) -> bool {
+    record.volume.abilities().has_cluster_wide_name
+        || node_of(state, record)
+            .is_some_and(|node| Site::of(state, service, &record.volume).is(state, &node))
+}
+
+/// The node of a host path. For a record of 0.5.0, only the claim of its service tells.
+pub(super) fn node_of(state: &State, record: &Protection) -> Option<NodeId> {
+    record.node.clone().or_else(|| {
+        let is_its = |claim: &VolumeClaim| {
+            claim.service == record.service && claim.data().contains(&record.volume)
+        };
+        let node = state.nodes.values().find(|node| node.volume_claims.iter().any(is_its))?;
+        Some(NodeId(node.id.clone()))
+    })
 }
 
 fn owner<'a>(state: &'a State, record: &Protection) -> Option<&'a Service> {

@@ -9,7 +9,6 @@ use super::{
 use crate::{protection::newest_task, volumes::sharing::Sharing};
 use shoal_model::{
     AssignedTask, Node, State,
-    binds::is_host_path,
     bugs::{self, Bug},
     protection::PROTECTIONS,
     standby::{Directions, Duty, Report},
@@ -47,9 +46,11 @@ pub fn is_settled(state: &State, reports: &Reports) -> bool {
 
 fn protected_by_node(state: &State) -> BTreeMap<&str, BTreeSet<String>> {
     let mut all: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-    for record in PROTECTIONS.values(state).iter().filter(|it| !is_host_path(&it.volume)) {
+    for record in
+        PROTECTIONS.values(state).iter().filter(|record| record.volume.abilities().is_managed)
+    {
         for node in state.volume_claims(&record.volume).into_iter().filter_map(|(_, node)| node) {
-            all.entry(&node.id).or_default().insert(record.volume.clone());
+            all.entry(&node.id).or_default().insert(record.volume.to_string());
         }
     }
     all

@@ -13,6 +13,7 @@ use crate::{
 use shoal_model::{
     DataFormat, Node, RecordError, Role, Service, State,
     bugs::{self, Bug},
+    data::DataId,
     docker,
     protection::PROTECTIONS,
     standby::{Pair, Policy},
@@ -81,7 +82,7 @@ fn by_records(state: &State) -> Vec<Group<'_>> {
         can_be_copied(writer, &record.volume).then(|| Group {
             name: record.service,
             services: Vec::new(),
-            volumes: vec![record.volume],
+            volumes: vec![record.volume.into()],
             writer,
             policy: Policy { takeover: None, ..policy },
         })
@@ -90,7 +91,8 @@ fn by_records(state: &State) -> Vec<Group<'_>> {
 }
 
 fn can_be_copied(writer: Option<&Node>, volume: &str) -> bool {
-    !shoal_model::binds::is_host_path(volume) && writer.is_none_or(|node| node.has_volume(volume))
+    DataId::parse(volume).abilities().can_be_copied
+        && writer.is_none_or(|node| node.has_volume(volume))
 }
 
 impl<'a> Group<'a> {

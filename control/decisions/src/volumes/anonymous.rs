@@ -2,12 +2,97 @@
 //!
 //! They are not claimed. Many images declare a `VOLUME` for a mere cache, and their tasks must still
 //! leave a node that is down or drained.
-use crate::{filters::Filters, schedules::label};
-use shoal_labels::{ANONYMOUS, word};
-use shoal_model::{Availability, Node, NodeState, Service, State, Task, binds::anonymous_prefix};
+use crate::filters::Filters;
+use shoal_labels::ANONYMOUS_OF;
+use shoal_model::{
+    Availability, Change, Node, NodeState, Service, State, Task,
+    data::{AnonymousOwner, DataId, FORMER_OWNERS, FormerOwner},
+    docker::ServiceSpec,
+    stack_in,
+};
 
 pub(crate) fn are_kept(service: &Service) -> bool {
-    label(&service.spec, ANONYMOUS).is_some_and(|value| word(value) == "keep")
+    AnonymousOwner::kept_by(service).is_some()
+}
+
+/// Whether a node has one of the owner's volumes, or has lost one.
+pub fn exist(state: &State, owner: &AnonymousOwner) -> bool {
+    let prefix = owner.prefix();
+    state.nodes.values().any(|node| has_prefix(node, &prefix) || has_lost(node, &prefix))
+}
+
+/// All anonymous volumes that the service keeps, if it has any.
+pub(crate) fn of_service(state: &State, service: &Service) -> Option<DataId> {
+    let owner = AnonymousOwner::kept_by(service)?;
+    exist(state, &owner).then(|| owner.all())
+}
+
+/// Records whose volumes they were, so that only its stack can pass them on.
+pub(crate) fn before_removal(state: &State, service: &Service) -> Vec<Change> {
+    let owner = AnonymousOwner::of(service);
+    if !exist(state, &owner) {
+        return Vec::new();
+    }
+    let former = FormerOwner {
+        service: service.name().to_owned(),
+        stack: stack_in(service.spec.labels.as_ref()).map(str::to_owned),
+        removed: state.version,
+    };
+    // This fails only in data format 6. Then only an admin can pass the volumes on.
+    FORMER_OWNERS.put(state, owner.as_str(), &former).unwrap_or_default()
+}
+
+/// Removes the records of owners whose volumes are gone.
+pub(crate) fn forget_owners(state: &State) -> Vec<Change> {
+    let keys = FORMER_OWNERS.all(state).into_iter().map(|(key, _)| key);
+    let gone =
+        keys.filter(|key| !AnonymousOwner::parse(key).is_some_and(|owner| exist(state, &owner)));
+    gone.flat_map(|key| FORMER_OWNERS.remove(state, key)).collect()
+}
+
+/// Why a service cannot take over another one's anonymous volumes.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum HandoverError {
+    /// The label's value is not valid.
+    #[error("invalid label {ANONYMOUS_OF}: it must be the id of a service")]
+    Invalid,
+    /// The node with this host name would ignore the label.
+    #[error(
+        "{0} has an earlier version, which would not give the service the anonymous volumes of its \
+         predecessor: upgrade it first, or keep the service's name"
+    )]
+    Outdated(String),
+}
+
+/// Checks the label that passes anonymous volumes on. `id` is the service's, if it exists.
+///
+/// # Errors
+/// If the service might start with empty volumes instead.
+pub fn check_handover(
+    state: &State,
+    id: Option<&str>,
+    spec: &ServiceSpec,
+) -> Result<(), HandoverError> {
+    let Some(value) = spec.labels.as_ref().and_then(|labels| labels.get(ANONYMOUS_OF)) else {
+        return Ok(());
+    };
+    let owner = AnonymousOwner::parse(value).ok_or(HandoverError::Invalid)?;
+    let present = id.and_then(|id| state.services.get(id));
+    if present.is_some_and(|service| AnonymousOwner::of(service) == owner) || !exist(state, &owner)
+    {
+        return Ok(());
+    }
+    let holders = state.nodes.values().filter(|node| has_prefix(node, &owner.prefix()));
+    let outdated = state.managers().chain(holders).find(|node| super::predates_data_ids(node));
+    outdated.map_or(Ok(()), |node| Err(HandoverError::Outdated(node.hostname().to_owned())))
+}
+
+/// No stack file has the label, and without it the next task would start empty.
+pub(crate) fn keep_owner(present: &ServiceSpec, spec: &mut ServiceSpec) {
+    if let Some(owner) = present.labels.as_ref().and_then(|labels| labels.get(ANONYMOUS_OF)) {
+        let labels = spec.labels.get_or_insert_default();
+        labels.entry(ANONYMOUS_OF.to_owned()).or_insert_with(|| owner.clone());
+    }
 }
 
 fn has_prefix(node: &Node, prefix: &str) -> bool {
@@ -28,7 +113,9 @@ fn lists_prefix(names: &[String], prefix: &str) -> bool {
 pub(super) fn are_with(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.occupied_node().and_then(|id| state.nodes.get(id));
     are_kept(service)
-        && node.is_some_and(|node| has_prefix(node, &anonymous_prefix(&service.id, task.slot)))
+        && node.is_some_and(|node| {
+            has_prefix(node, &AnonymousOwner::of(service).slot_prefix(task.slot))
+        })
 }
 
 /// The node with the anonymous volumes of the task's slot, unless the task has to leave it.
@@ -40,7 +127,7 @@ pub(super) fn home<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
 /// The node whose anonymous volumes of this slot were used last. Without tasks, a live one wins.
 /// A node that has lost them counts too, because the task would start empty anywhere else.
 pub(crate) fn holder<'a>(state: &'a State, service: &Service, slot: u64) -> Option<&'a Node> {
-    let prefix = anonymous_prefix(&service.id, slot);
+    let prefix = AnonymousOwner::of(service).slot_prefix(slot);
     let last_use = |node: &&Node| {
         let on_node = state.tasks_of_node(&node.id);
         let of_slot = on_node.filter(|it| it.service_id == service.id && it.slot == slot);

@@ -7,7 +7,7 @@ use super::{
 use crate::scheduler::candidates;
 use shoal_model::{
     Change, Cluster, CurrentVolume, Node, Object, Service, State, Task, TaskState, Timestamp,
-    VolumeClaim, VolumeCopy,
+    VolumeClaim, VolumeCopy, data::DataId,
 };
 use std::{
     cmp::Reverse,
@@ -90,7 +90,7 @@ pub fn choose_copy<'a>(
             let (volume, node) = (volume.to_owned(), node.hostname().to_owned());
             return Err(VolumeError::NoCopy { volume, node });
         }
-        (None, _) if shoal_model::binds::is_host_path(volume) => {
+        (None, _) if !DataId::parse(volume).abilities().is_managed => {
             return Err(VolumeError::HostPath(volume.to_owned()));
         }
         (None, Some((service, task))) => node_for_empty(state, service, task, volume, now)?,
@@ -215,7 +215,7 @@ fn node_for_empty<'a>(
     now: Timestamp,
 ) -> Result<&'a Node, VolumeError> {
     let others = mounts::of_slot(service, &task.spec, task.slot).into_keys();
-    let others: Vec<String> = others.filter(|name| name != volume).collect();
+    let others: Vec<String> = others.map(String::from).filter(|name| name != volume).collect();
     let rank = |node: &&Node| {
         let claimed = |name: &&String| !VolumeClaim::on(&node.volume_claims, name).is_empty();
         let copies = others.iter().filter(|name| node.has_volume(name)).count();

@@ -151,7 +151,7 @@ pub(super) fn has_lapsed(state: &State, claim: &VolumeClaim, node: &Node) -> boo
     let is_needed = |service: &Service| {
         crate::needs::mounts_volume(service, node, &claim.volume)
             || crate::wants_protection(&service.spec)
-                && mounts::of_service(service).contains_key(&claim.volume)
+                && mounts::of_service(service).contains_key(claim.volume.as_str())
     };
     disposable.into_iter().any(|name| *name == claim.volume)
         || is_missing(claim, node)

@@ -11,6 +11,7 @@ use super::{
 use shoal_model::{
     Change, CopyStanding, Node, NodeState, Object, State, Task, TaskState, Timestamp, VolumeClaim,
     bugs::{self, Bug},
+    data::DataId,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -232,7 +233,7 @@ pub fn claimed_volumes(state: &State) -> BTreeSet<&str> {
 pub fn due_marks<'a>(state: &State, names: impl IntoIterator<Item = &'a str>) -> Vec<DueMark> {
     let volumes = Volumes::of(state);
     // Shoal writes nothing beside a host path, so it has no mark.
-    let names = names.into_iter().filter(|name| !shoal_model::binds::is_host_path(name));
+    let names = names.into_iter().filter(|name| DataId::parse(name).abilities().has_generations);
     let all = names.map(|name| volumes.compare(name));
     all.filter(|copies| !copies.claims.is_empty()).flat_map(|copies| copies.due_marks()).collect()
 }

@@ -64,12 +64,3 @@ pub(crate) fn written(template: &docker::TaskSpec) -> impl Iterator<Item = Strin
     let sources = writable.filter_map(bind_source).map(clean_path);
     sources.filter(|path| !is_system_path(path) && !path.contains("{{"))
 }
-
-/// A path as one word of a shell command.
-pub(crate) fn quoted(path: &str) -> String {
-    if path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        path.to_owned()
-    } else {
-        format!("'{}'", path.replace('\'', r"'\''"))
-    }
-}

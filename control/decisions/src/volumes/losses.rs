@@ -34,7 +34,7 @@ impl<'a> Held<'a> {
         let task = self.task;
         let Some(service) = state.services.get(&task.service_id) else { return false };
         mounts::of_slot(service, &task.spec, task.slot).into_iter().any(|(name, mounted)| {
-            !task.empty_volumes.contains(&name)
+            !task.empty_volumes.iter().any(|empty| empty == name.as_str())
                 && matches!(volumes.home(service, task, &name, mounted), Some(Home::MissingOn(_)))
         })
     }

@@ -1,6 +1,6 @@
 //! The named volumes that a task mounts, as far as their content may be on one node only.
 use super::host_paths;
-use shoal_model::{DISPOSABLE_LABEL, Service, State, Task, binds, docker};
+use shoal_model::{DISPOSABLE_LABEL, Service, State, Task, binds, data::DataId, docker};
 use shoal_template::{Context, expand};
 use std::collections::BTreeMap;
 
@@ -63,14 +63,14 @@ pub(crate) fn mounts_data(template: &docker::TaskSpec) -> bool {
 }
 
 /// The names of the volumes that a global service has on every node.
-pub(super) fn on_every_node(service: &Service) -> Vec<String> {
+pub(super) fn on_every_node(service: &Service) -> Vec<DataId> {
     let template = service.spec.task_template.iter().filter(|_| service.mode().is_global());
     template.flat_map(|template| all(service, template, 0).into_keys()).collect()
 }
 
 /// The volumes of a slot by name, with templates expanded. Names that depend on the task or its
 /// node are left out: no other task will look for them elsewhere.
-fn all(service: &Service, template: &docker::TaskSpec, slot: u64) -> BTreeMap<String, Mounted> {
+fn all(service: &Service, template: &docker::TaskSpec, slot: u64) -> BTreeMap<DataId, Mounted> {
     let expanded = |source: &str, slot: u64, anything: &str| {
         let context = Context {
             service_id: service.id.clone(),
@@ -88,7 +88,7 @@ fn all(service: &Service, template: &docker::TaskSpec, slot: u64) -> BTreeMap<St
         };
         expand("a volume", source, &context).ok()
     };
-    let mut volumes: BTreeMap<String, Mounted> = BTreeMap::new();
+    let mut volumes: BTreeMap<DataId, Mounted> = BTreeMap::new();
     for mount in local_mounts(template) {
         let source = mount.source.as_deref().unwrap_or_default();
         let (name, per_slot) = if source.contains("{{") {
@@ -102,7 +102,7 @@ fn all(service: &Service, template: &docker::TaskSpec, slot: u64) -> BTreeMap<St
         } else {
             (source.to_owned(), false)
         };
-        let volume = volumes.entry(name).or_default();
+        let volume = volumes.entry(DataId::from(name)).or_default();
         volume.writable |= mount.read_only != Some(true);
         volume.per_slot |= per_slot;
         volume.exempt |= is_exempt(mount);
@@ -110,7 +110,7 @@ fn all(service: &Service, template: &docker::TaskSpec, slot: u64) -> BTreeMap<St
     }
     for kept in host_paths::kept(service, template) {
         let mounted = Mounted { writable: kept.is_written, together: true, ..Mounted::default() };
-        volumes.insert(kept.path, mounted);
+        volumes.insert(DataId::HostPath(kept.path), mounted);
     }
     volumes
 }
@@ -120,7 +120,7 @@ pub(super) fn of_slot(
     service: &Service,
     template: &docker::TaskSpec,
     slot: u64,
-) -> BTreeMap<String, Mounted> {
+) -> BTreeMap<DataId, Mounted> {
     if service.mode().is_global() {
         return BTreeMap::new();
     }
@@ -130,7 +130,7 @@ pub(super) fn of_slot(
 }
 
 /// Those of the first slot, by the service's present specification.
-pub(super) fn of_service(service: &Service) -> BTreeMap<String, Mounted> {
+pub(super) fn of_service(service: &Service) -> BTreeMap<DataId, Mounted> {
     let template = service.spec.task_template.as_ref();
     template.map(|template| of_slot(service, template, 1)).unwrap_or_default()
 }
@@ -139,25 +139,27 @@ pub(super) fn of_service(service: &Service) -> BTreeMap<String, Mounted> {
 pub(crate) fn local_volumes(state: &State, task: &Task) -> Vec<String> {
     let service = mounts_data(&task.spec).then(|| state.services.get(&task.service_id));
     let volumes = service.flatten().map(|service| all(service, &task.spec, task.slot));
-    volumes.unwrap_or_default().into_keys().collect()
+    volumes.unwrap_or_default().into_keys().map(String::from).collect()
 }
 
 /// Names of the volumes that the service's first task writes, alone or with others.
 pub(crate) fn written_volumes(service: &Service) -> Vec<String> {
     let volumes = service.spec.task_template.iter().flat_map(|it| all(service, it, 1));
-    let written = volumes.filter(|(name, volume)| volume.writable && !binds::is_host_path(name));
-    written.map(|(name, _)| name).collect()
+    let written =
+        volumes.filter(|(name, volume)| volume.writable && name.abilities().can_be_copied);
+    written.map(|(name, _)| name.into()).collect()
 }
 
 /// Names of the volumes that belong to the task.
 pub(crate) fn own_volumes(service: &Service, task: &Task) -> Vec<String> {
     let volumes = of_slot(service, &task.spec, task.slot).into_iter();
-    volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name).collect()
+    volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name.into()).collect()
 }
 
 /// The volumes of a slot that can get a standby and backups, by the service's present specification.
 pub(crate) fn owned_by_slot(service: &Service, slot: u64) -> Vec<String> {
     let volumes = service.spec.task_template.iter().flat_map(|it| of_slot(service, it, slot));
-    let volumes = volumes.filter(|(name, volume)| volume.writable && !binds::is_host_path(name));
-    volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name).collect()
+    let volumes =
+        volumes.filter(|(name, volume)| volume.writable && name.abilities().can_be_copied);
+    volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name.into()).collect()
 }

@@ -19,7 +19,7 @@ use crate::{
 };
 use shoal_model::{
     Change, MovePhase, MoveRequest, Node, NodeState, Object, Service, State, Task, TaskState,
-    Timestamp, VolumeClaim, VolumeMove,
+    Timestamp, VolumeClaim, VolumeMove, data::DataId,
 };
 use std::collections::BTreeSet;
 
@@ -54,11 +54,12 @@ pub fn begin(state: &State, request: &MoveRequest, now: Timestamp) -> Result<Vec
     }
     state.managers().chain([from]).try_for_each(check_version)?;
     let volumes = companions(state, from, volume);
-    if let Some(path) = volumes.iter().find(|name| shoal_model::binds::is_host_path(name)) {
+    let mut data = volumes.iter().map(|name| DataId::parse(name));
+    if let Some(path) = data.find(|data| !data.abilities().can_be_copied) {
         return Err(format!(
             "its task uses the host path {path}, which Shoal does not copy: stop the service, copy \
              the path to the other node, and run `shoal volume use {} NODE`",
-            super::host_paths::quoted(path)
+            path.quoted()
         ));
     }
     check_source(state, from, &volumes)?;
@@ -283,10 +284,18 @@ fn companions(state: &State, from: &Node, volume: &str) -> Vec<String> {
         let owners = VolumeClaim::on(&from.volume_claims, &name).iter();
         let of_owners =
             owners.filter_map(|c| state.service_named(&c.service)).map(mounts::of_service);
-        let together = of_tasks.chain(of_owners).filter(|volumes| volumes.contains_key(&name));
-        rest.extend(together.flat_map(|set| set.into_keys()).filter(|v| is_claimed(from, v)));
+        let together =
+            of_tasks.chain(of_owners).filter(|volumes| volumes.contains_key(name.as_str()));
+        rest.extend(
+            together
+                .flat_map(|set| set.into_keys())
+                .map(String::from)
+                .filter(|v| is_claimed(from, v)),
+        );
         let of_partners = partners(state, from, &name).into_iter().flat_map(mounts::of_service);
-        rest.extend(of_partners.map(|(name, _)| name).filter(|name| is_claimed(from, name)));
+        rest.extend(
+            of_partners.map(|(name, _)| String::from(name)).filter(|name| is_claimed(from, name)),
+        );
     }
     all.into_iter().collect()
 }

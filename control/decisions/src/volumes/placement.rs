@@ -3,7 +3,7 @@ use super::{
     anonymous,
     claims::{self, Use, has_lapsed, has_owner, is_missing},
     generations::Copies,
-    host_paths::{formerly_kept, quoted},
+    host_paths::formerly_kept,
     mounts::{self, Mounted, mounts_data},
 };
 use crate::{
@@ -16,8 +16,8 @@ use crate::{
 use shoal_labels::{ANONYMOUS, FIRST_NODE};
 use shoal_model::{
     Availability, Load, Node, NodeState, Privileges, Service, State, Task, TaskState,
-    binds::is_host_path,
     bugs::{self, Bug},
+    data::DataId,
     docker,
 };
 use std::{
@@ -33,7 +33,7 @@ pub(crate) enum Placement<'a> {
     /// All, but these suit the other services that will share its new volumes.
     Preferably(Vec<&'a Node>),
     /// Only these, which have these volumes. Without a name, they have anonymous ones.
-    On(Vec<&'a Node>, Vec<String>),
+    On(Vec<&'a Node>, Vec<DataId>),
     /// None for now.
     Waits(Wait),
 }
@@ -91,9 +91,9 @@ pub(crate) struct Volumes<'a> {
 struct Users<'a> {
     owners: BTreeMap<String, Vec<Use<'a>>>,
     /// Services with constraints that mount it.
-    constrained: BTreeMap<String, Vec<&'a Service>>,
+    constrained: BTreeMap<DataId, Vec<&'a Service>>,
     /// The volumes that global services mount.
-    on_every_node: BTreeSet<String>,
+    on_every_node: BTreeSet<DataId>,
 }
 
 /// The constraints of a service.
@@ -162,7 +162,7 @@ impl<'a> Volumes<'a> {
             return placement;
         }
         if let Some(former) = formerly_kept(self.state, task) {
-            return Placement::On(vec![former.node], vec![former.path.to_owned()]);
+            return Placement::On(vec![former.node], vec![DataId::parse(former.path)]);
         }
         if let Some(node) = anonymous::home(self.state, task) {
             return Placement::On(vec![node], Vec::new());
@@ -173,8 +173,8 @@ impl<'a> Volumes<'a> {
     fn by_named_volumes(&self, task: &Task) -> Placement<'a> {
         let service = mounts_data(&task.spec).then(|| self.state.services.get(&task.service_id));
         let Some(service) = service.flatten() else { return Placement::Anywhere };
-        let (mut at, mut unclaimed) = (Vec::<(String, &Node)>::new(), Vec::new());
-        let mut lost: Vec<(String, String)> = Vec::new();
+        let (mut at, mut unclaimed) = (Vec::<(DataId, &Node)>::new(), Vec::new());
+        let mut lost: Vec<(String, DataId)> = Vec::new();
         for (name, volume) in mounts::of_slot(service, &task.spec, task.slot) {
             let home = self.home(service, task, &name, volume);
             if let Some(Home::At(node) | Home::MissingOn(node)) = home
@@ -209,7 +209,7 @@ impl<'a> Volumes<'a> {
         }
         if let Some((fate, name)) = lost.first() {
             let what = format!("volume {name} {fate}");
-            let names: Vec<String> = lost.iter().map(|(_, name)| name.clone()).collect();
+            let names: Vec<DataId> = lost.iter().map(|(_, name)| name.clone()).collect();
             let back = self.after_loss(None, &names);
             return Placement::Waits(self.wait_for(what, &back, &names, &[]));
         }
@@ -288,7 +288,7 @@ impl<'a> Volumes<'a> {
     }
 
     /// The volumes of a placed task whose current copy is on another node, with that node.
-    pub(crate) fn elsewhere(&self, task: &Task) -> Vec<(String, &'a Node)> {
+    pub(crate) fn elsewhere(&self, task: &Task) -> Vec<(DataId, &'a Node)> {
         let Some(service) = self.state.services.get(&task.service_id) else { return Vec::new() };
         let volumes = mounts::of_slot(service, &task.spec, task.slot).into_iter();
         let elsewhere = volumes.filter_map(|(name, volume)| {
@@ -298,7 +298,8 @@ impl<'a> Volumes<'a> {
             let node = others.find_map(|(claim, node)| {
                 let is_other = |node: &&Node| Some(&node.id) != task.node_id.as_ref();
                 let node = node.filter(is_other)?;
-                let is_apart = is_host_path(&name) && !Constraints::of(service).admit(node)
+                let is_apart = !name.abilities().has_cluster_wide_name
+                    && !Constraints::of(service).admit(node)
                     || volume.writable && self.are_apart(service, &claim.service, Some(node));
                 (has_owner(self.state, &claim.service, &name) && !is_apart).then_some(node)
             })?;
@@ -308,24 +309,28 @@ impl<'a> Volumes<'a> {
     }
 
     /// The ways to get the data back. `away` is the node that still has it.
-    fn after_loss(&self, away: Option<&Node>, volumes: &[String]) -> String {
+    fn after_loss(&self, away: Option<&Node>, volumes: &[DataId]) -> String {
         let start = away.map(|node| format!("start {}, or ", node.hostname())).unwrap_or_default();
-        let mut named = volumes.iter().filter(|name| !is_host_path(name));
-        let recovery = named.find_map(|name| crate::copies::advice(self.state, name));
+        // Host paths sort first, and a volume's copies offer more.
+        let (named, paths): (Vec<&DataId>, Vec<&DataId>) =
+            volumes.iter().partition(|data| data.abilities().can_be_copied);
+        let mut all = named.into_iter().chain(paths);
+        let recovery = all.find_map(|data| crate::copies::advice(self.state, data));
         match recovery {
             Some(ways) => format!("{ways}, or {start}{}", restore(volumes)),
             None => format!("{start}{}", restore(volumes)),
         }
     }
 
-    fn wait_for(&self, what: String, back: &str, volumes: &[String], without: &[&Node]) -> Wait {
-        if let Some(remedy) = crate::copies::during_takeover(self.state, volumes) {
+    fn wait_for(&self, what: String, back: &str, volumes: &[DataId], without: &[&Node]) -> Wait {
+        let names = Vec::from_iter(volumes.iter().map(DataId::to_string));
+        if let Some(remedy) = crate::copies::during_takeover(self.state, &names) {
             return Wait { what, remedy };
         }
-        if let Some(path) = volumes.iter().find(|name| is_host_path(name)) {
+        if let Some(path) = volumes.iter().find(|data| !data.abilities().can_be_copied) {
             let remedy = format!(
                 "{back}, or copy the path to another node and continue there: `shoal volume use {} NODE`",
-                quoted(path)
+                path.quoted()
             );
             return Wait { what, remedy };
         }
@@ -333,7 +338,7 @@ impl<'a> Volumes<'a> {
             let remedy = format!("{back}, or start empty with the service label {ANONYMOUS}=renew");
             return Wait { what, remedy };
         }
-        let (first, all) = (volumes.first().map_or("", String::as_str), volumes.join(" "));
+        let (first, all) = (volumes.first().map_or("", DataId::as_str), volumes.join(" "));
         let copies = self.copies(first).iter().filter(|n| without.iter().all(|w| w.id != n.id));
         let copies: Vec<&str> = copies.map(|node| node.hostname()).collect();
         let older = match copies.is_empty() {
@@ -379,8 +384,9 @@ impl<'a> Volumes<'a> {
             return own.node.map(Home::At);
         }
         let constraints = Constraints::of(service);
+        let abilities = DataId::parse(name).abilities();
         let is_shared = |owner: &str, node: Option<&Node>| {
-            if is_host_path(name) {
+            if !abilities.has_cluster_wide_name {
                 // Unrelated services often use one path, such as /data, on different hosts.
                 node.is_none_or(|node| constraints.admit(node))
             } else {
@@ -424,7 +430,7 @@ impl<'a> Volumes<'a> {
 
     /// For volumes without a claim. A copy that exists was put there for the task, unless the
     /// constraints rule its node out. Among several, only an operator can tell.
-    fn first_placement(&self, service: &Service, mut volumes: Vec<String>) -> Placement<'a> {
+    fn first_placement(&self, service: &Service, mut volumes: Vec<DataId>) -> Placement<'a> {
         let planned = label(&service.spec, FIRST_NODE).filter(|_| !volumes.is_empty());
         let planned = planned.and_then(|id| self.state.nodes.get(id));
         // A global service has made these copies, and none of them is better than another.
@@ -522,23 +528,23 @@ impl<'a> Volumes<'a> {
 }
 
 /// `volume a is`, `volumes a, b are`.
-fn subject(volumes: &[String]) -> String {
+fn subject(volumes: &[DataId]) -> String {
     match volumes {
         [] => "its anonymous volumes are".to_owned(),
-        [one] if is_host_path(one) => format!("the path {one} is"),
+        [DataId::HostPath(one)] => format!("the path {one} is"),
         [one] => format!("volume {one} is"),
         _ => {
-            format!("volumes {} are", list(&volumes.iter().map(String::as_str).collect::<Vec<_>>()))
+            format!("volumes {} are", list(&volumes.iter().map(DataId::as_str).collect::<Vec<_>>()))
         }
     }
 }
 
 /// The way out if the volumes' disk is lost.
-fn restore(volumes: &[String]) -> String {
-    if volumes.iter().all(|name| is_host_path(name)) {
+fn restore(volumes: &[DataId]) -> String {
+    if volumes.iter().all(|data| !data.abilities().can_be_copied) {
         return "restore the data from your own backup".to_owned();
     }
-    let commands = volumes.iter().filter(|name| !is_host_path(name)).map(|name| {
+    let commands = volumes.iter().filter(|data| data.abilities().can_be_copied).map(|name| {
         format!("`shoal volume restore --node NODE -i FILE {name} && shoal volume use {name} NODE`")
     });
     format!("restore a backup: {}", Vec::from_iter(commands).join(" and "))

@@ -5,7 +5,7 @@ use super::{
     mounts::{self, mounts_data},
 };
 use crate::groups::Groups;
-use shoal_model::{Node, Service, State, binds::is_host_path};
+use shoal_model::{Node, Service, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Who mounts which volumes.
@@ -94,7 +94,7 @@ fn slots<'a>(state: &State, service: &'a Service) -> Vec<Slot<'a>> {
     };
     let named = |number: u64| -> Vec<String> {
         let all = mounts::of_slot(service, template, number).into_keys();
-        all.filter(|name| !is_host_path(name)).collect()
+        all.filter(|data| data.abilities().can_be_copied).map(String::from).collect()
     };
     let mut distinct = BTreeSet::from([named(1)]);
     if !distinct.contains(&named(2)) {

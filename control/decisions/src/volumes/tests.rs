@@ -1,6 +1,7 @@
 mod binds;
 mod courses;
 mod deleted;
+mod renamed;
 mod restored;
 
 use super::*;

@@ -120,7 +120,7 @@ impl Backups {
             BackupCall::Snapshots(name) => {
                 let runner = Runner::new(manager, Shown::default()).map_err(refusal)?;
                 let mut all = runner.snapshots().await.map_err(refusal)?;
-                all.retain(|one| name.is_empty() || is_named(&one.series, &name));
+                all.retain(|one| name.is_empty() || one.is_named(&name));
                 json!(all)
             }
             BackupCall::Begin(job) => json!(self.begin(manager, job)?),

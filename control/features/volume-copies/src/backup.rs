@@ -8,7 +8,6 @@ pub use install::install;
 
 use capture::{Draft, Original};
 use parking_lot::Mutex;
-use sha2::{Digest as _, Sha256};
 use shoal_common::boxed;
 use shoal_containers::{ContainerInfo, Runtime, RuntimeError};
 use shoal_images::{ExtractError, pack_exactly, unpack_exactly};
@@ -19,7 +18,7 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{self, Read, Write},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 use tokio::runtime::Handle;
 
@@ -171,11 +170,6 @@ async fn thaw(runtime: &Runtime, container: &ContainerInfo) {
     // Both fail if it has ended and was removed meanwhile.
     let _ = runtime.unpause(&container.id).await;
     let _ = fs::remove_file(container.directory.join(FROZEN));
-}
-
-/// The name of the anonymous volume at `target` that passes from task to task in a slot.
-pub fn kept_anonymous_name(prefix: &str, target: &Path) -> String {
-    format!("{prefix}{:.12x}", Sha256::digest(target.as_os_str().as_encoded_bytes()))
 }
 
 /// Whether a backup keeps this container frozen.

@@ -29,7 +29,7 @@ impl<'a> Part<'a> {
     /// The part of a series, or the part with this text if that has no `@`.
     pub fn of(series: &'a str) -> Part<'a> {
         let (name, _) = super::volume_and_service(series);
-        if crate::binds::is_host_path(name) {
+        if crate::data::DataId::parse(name).host_path().is_some() {
             return Part::HostPath(name);
         }
         let anonymous = name.split_once(':').and_then(|(task, target)| {
@@ -71,7 +71,7 @@ pub enum Place {
     Anonymous {
         /// The running container that has it. Without one, the slot's kept volume is meant.
         container: Option<String>,
-        /// See [`crate::binds::anonymous_prefix`].
+        /// See [`crate::data::AnonymousOwner::slot_prefix`].
         prefix: String,
         /// Path in the container.
         target: String,

@@ -84,10 +84,10 @@ pub(super) fn standbys(
     let help = "Configured time between a standby's syncs. Only the leader reports this metric.";
     let intervals = families.gauge("shoal_manager_standby_interval_seconds", help, labels)?;
     let with_standby = protected.iter().filter(|it| it.labels.contains_key(STANDBY));
-    let by_volume = BTreeMap::from_iter(with_standby.rev().map(|it| (&it.volume, it)));
+    let by_volume = BTreeMap::from_iter(with_standby.rev().map(|it| (it.volume.as_str(), it)));
     for pair in pairs.iter().filter(|pair| pair.state != "taken-over") {
         for volume in &pair.volumes {
-            let protection = by_volume.get(volume);
+            let protection = by_volume.get(volume.as_str());
             let service = protection.map_or("", |it| &it.service);
             let labels = [volume.as_str(), pair.standby.as_str(), service];
             ready.with_label_values(&labels).set(pair.age.is_some().into());

@@ -113,6 +113,7 @@ impl Site {
                 id: format!("{:08}", self.repository.len()),
                 series: series.name,
                 cluster: self.state.cluster.as_ref()?.id.clone(),
+                saved_as: None,
                 ..set
             };
             self.repository.push(Saved { snapshot, writes });

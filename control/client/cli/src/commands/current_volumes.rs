@@ -7,7 +7,7 @@ use crate::{
 };
 use serde_json::Value;
 use shoal_common::durations;
-use shoal_model::{CurrentVolume, standby::StandbyStatus};
+use shoal_model::{CurrentVolume, data::DataId, standby::StandbyStatus};
 
 const PATH: &str = "/shoal/current-volumes";
 
@@ -68,7 +68,7 @@ pub(crate) async fn warn_of_those_on(client: &Client, node: &str) {
     for volume in all.iter().filter(|volume| volume.node_id == node && !volume.services.is_empty())
     {
         let (name, services) = (&volume.name, volume.services.join(", "));
-        if shoal_model::binds::is_host_path(name) {
+        if !DataId::parse(name).abilities().can_be_copied {
             eprintln!(
                 "WARNING: the path {name} stays on {}, and the tasks of {services} wait for it; to \
                  continue elsewhere, copy it to another node and run `shoal volume use {} NODE`",

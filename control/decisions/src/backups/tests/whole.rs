@@ -197,3 +197,40 @@ fn a_state_with_a_stopped_database_says_so_and_is_saved_again_when_that_runs() {
     world.scale("db", 1);
     assert_eq!(due(&world.state, world.now).unwrap().1.name, STATE);
 }
+
+#[test]
+fn a_renamed_service_continues_its_series_and_restores_them_in_place() {
+    let mut world = mounting(vec![volume("rows"), bind("/srv/a")]);
+    set_label(&mut world, shoal_labels::BIND_PATHS, r#"["/srv/a"]"#);
+    set_label(&mut world, shoal_labels::ANONYMOUS, "keep");
+    world.set_volumes("n1", &["/srv/a", "anonymous.svc-db.1.a", "rows"]);
+    let names = ["/srv/a@db", "db.1:/var/db/data@db", "rows@db"];
+    for name in names {
+        let saved = Saved { node: "n1".into(), sequence: Some(at(1).0), ..Saved::default() };
+        save(&mut world, name, saved);
+    }
+    world.update("db");
+    world.run();
+    set_label(&mut world, shoal_labels::ANONYMOUS_OF, "svc-db");
+    let former = world.of("db").spec.clone();
+    world.remove_protected("db");
+    world.service("pg", 0, &[], |spec| {
+        spec.labels = former.labels;
+        spec.task_template = former.task_template;
+    });
+    world.apply(outdated(&world.state, world.now));
+    assert!(named(&world, "/srv/a@pg").history.backup.succeeded.is_some());
+
+    let mut all = names.map(|name| stored(name, 1, 3).snapshot).to_vec();
+    all.push(Snapshot { sequence: Some(i64::MAX), ..stored("/srv/a@db", 2, 1).snapshot });
+    let all = under_present_names(&world.state, all, "");
+    let shown = Vec::from_iter(all.iter().map(|snapshot| snapshot.series.as_str()));
+    assert_eq!(shown, ["/srv/a@pg", "pg.1:/var/db/data@pg", "rows@pg", "/srv/a@db"]);
+    assert_eq!(all[1].stored_series(), names[1]);
+    let plan =
+        plan(&world.state, &with_siblings(&all, &all[0]), &RestoreRequest::default()).unwrap();
+    assert_eq!(plan.node, "n1");
+    assert!(
+        matches!(&plan.steps[1].place, Place::Anonymous { prefix, .. } if prefix == "anonymous.svc-db.1.")
+    );
+}

@@ -1,13 +1,13 @@
 //! Host paths, seeded and anonymous volumes, and the volumes of global services.
 use super::*;
 use shoal_labels::{ANONYMOUS, BIND_PATHS, BINDS, FIRST_NODE, SEED};
-use shoal_model::{MoveRequest, binds::anonymous_prefix};
+use shoal_model::{MoveRequest, data::AnonymousOwner};
 
-fn bind(path: &str) -> docker::Mount {
+pub(super) fn bind(path: &str) -> docker::Mount {
     docker::Mount { typ: Some(docker::MountType::BIND), ..volume(path) }
 }
 
-fn label(spec: &mut docker::ServiceSpec, name: &str, value: &str) {
+pub(super) fn label(spec: &mut docker::ServiceSpec, name: &str, value: &str) {
     spec.labels.get_or_insert_default().insert(name.to_owned(), value.to_owned());
 }
 
@@ -81,7 +81,12 @@ fn anonymous_volumes_hold_a_task_through_an_update_but_not_through_a_drain() {
     let mut world = cluster();
     world.service("db", 1, &[], |spec| label(spec, ANONYMOUS, "keep"));
     run(&mut world);
-    set_volume(&mut world, "n1", &format!("{}a", anonymous_prefix("svc-db", 1)), true);
+    set_volume(
+        &mut world,
+        "n1",
+        &format!("{}a", AnonymousOwner::new("svc-db", None).slot_prefix(1)),
+        true,
+    );
     update_on_busy_node(&mut world);
     assert_eq!(nodes(&world, "db"), ["n1"]);
     world.set_node("n1", |node| node.availability = Availability::Drain);

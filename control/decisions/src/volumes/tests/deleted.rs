@@ -1,7 +1,7 @@
 //! Volumes that were deleted by hand.
 use super::*;
 use crate::assignment::digest;
-use shoal_model::binds::anonymous_prefix;
+use shoal_model::data::AnonymousOwner;
 
 /// Lets n1 report that its task of `db` waits for `rows`, and returns the task's id.
 fn hold(world: &mut World) -> String {
@@ -59,7 +59,7 @@ fn a_task_that_was_placed_before_the_loss_was_known_gives_up_its_node() {
 fn a_task_returns_to_the_node_that_has_lost_its_anonymous_volume() {
     let mut world = cluster();
     world.set_node("n3", |node| {
-        let name = format!("{}a", anonymous_prefix("svc-db", 1));
+        let name = format!("{}a", AnonymousOwner::new("svc-db", None).slot_prefix(1));
         node.description.as_mut().unwrap().lost_anonymous_volumes.push(name);
     });
     world.service("db", 1, &[], |spec| {

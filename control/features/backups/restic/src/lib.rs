@@ -175,8 +175,14 @@ impl Restic {
         to: &mut (dyn AsyncWrite + Send + Unpin),
         progress: Progress<'_>,
     ) -> Result<(), ResticError> {
-        let words =
-            ["dump", "--no-lock", "--no-cache", "--", &snapshot.id, &file(&snapshot.series)];
+        let words = [
+            "dump",
+            "--no-lock",
+            "--no-cache",
+            "--",
+            &snapshot.id,
+            &file(snapshot.stored_series()),
+        ];
         let mut running = Running::start(&mut self.command(&words)?)?;
         let mut output = running.stdout.take().ok_or(ResticError::Missing)?;
         let (mut buffer, mut bytes) = (Zeroizing::new(vec![0; 64 << 10]), 0);

@@ -48,6 +48,7 @@ pub(crate) fn parse(one: &Value) -> Option<Stored> {
         time: Timestamp(time.as_nanosecond().try_into().ok()?),
         size: one["summary"]["total_bytes_processed"].as_u64().unwrap_or(0),
         sequence: tagged(SEQUENCE_TAG).find_map(|number| number.parse().ok()),
+        saved_as: None,
     };
     Some(Stored {
         snapshot,

@@ -218,7 +218,8 @@ impl Runner {
         let store = self.manager.store();
         store
             .read(|state| backups::order_unnumbered(state, &mut all, self.cluster(), clock::now()));
-        backups::restorable(&all)
+        let restorable = backups::restorable(&all);
+        store.read(|state| backups::under_present_names(state, restorable, self.cluster()))
     }
 
     /// Gives the snapshot's archive to one of this program's commands, and returns its output. The

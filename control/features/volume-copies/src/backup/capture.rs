@@ -1,9 +1,12 @@
 //! Copies all parts of a task's data as they are at one moment.
-use super::{BackupError, Frozen, host_path::HostPath, kept_anonymous_name};
+use super::{BackupError, Frozen, host_path::HostPath};
 use crate::writers::writers;
 use shoal_containers::{ContainerInfo, Runtime};
 use shoal_mirror::{Digests, Pass, Receiver, Sender, check_room, disk_usage};
-use shoal_model::backups::{Captured, Place};
+use shoal_model::{
+    backups::{Captured, Place},
+    data::anonymous_name,
+};
 use shoal_volumes::{Incoming, Usage, VolumeError};
 use std::{io, path::Path, sync::Arc};
 
@@ -121,7 +124,7 @@ fn find(runtime: &Runtime, place: &Place, copy: &Path) -> Result<Original, Backu
             Original::HostPath(Arc::new(HostPath::open(Path::new(path), copy)?))
         }
         Place::Anonymous { container: None, prefix, target } => {
-            Original::Volume(kept_anonymous_name(prefix, Path::new(target)))
+            Original::Volume(anonymous_name(prefix, Path::new(target)))
         }
         Place::Anonymous { container: Some(id), target, .. } => {
             let mut mounts = runtime.inspect(id)?.mounts.into_iter();

@@ -1,9 +1,12 @@
 //! Puts the unpacked parts of a backup in place, and keeps what they replace.
-use super::{BackupError, host_path::HostPath, kept_anonymous_name};
+use super::{BackupError, host_path::HostPath};
 use chrono::Utc;
 use shoal_containers::Runtime;
 use shoal_mirror::check_room;
-use shoal_model::backups::{Installed, Place};
+use shoal_model::{
+    backups::{Installed, Place},
+    data::anonymous_name,
+};
 use shoal_volumes::{Incoming, Volumes};
 use std::{fs, path::Path};
 
@@ -49,7 +52,7 @@ fn check<'a>(
 ) -> Result<Ready<'a>, BackupError> {
     let name = match place {
         Place::Volume(name) => name.clone(),
-        Place::Anonymous { prefix, target, .. } => kept_anonymous_name(prefix, Path::new(target)),
+        Place::Anonymous { prefix, target, .. } => anonymous_name(prefix, Path::new(target)),
         Place::HostPath { path, kept } => {
             let open = HostPath::prepare(Path::new(path), &copy.data())?;
             if let Some(writer) = open.writers(runtime).pop() {

@@ -6,9 +6,8 @@ use shoal_labels::{ANONYMOUS, word};
 use shoal_model::{
     AssignedTask,
     backups::{MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES},
-    binds::anonymous_prefix,
+    data::{DataId, anonymous_name},
 };
-use shoal_volume_copies::kept_anonymous_name;
 use shoal_volumes::{ANONYMOUS_LABEL, KEPT_ANONYMOUS, LOCAL};
 
 impl RunnerContext {
@@ -22,13 +21,13 @@ impl RunnerContext {
         }
         let image = self.images.find(&spec.image).await?;
         add_image_volumes(spec, &image);
-        let prefix = anonymous_prefix(&assigned.task.service_id, assigned.task.slot);
+        let prefix = assigned.anonymous_owner().slot_prefix(assigned.task.slot);
         for mount in &mut spec.mounts {
             let Mount::Volume(volume) = mount else { continue };
             if !volume.name.is_empty() {
                 continue;
             }
-            volume.name = kept_anonymous_name(&prefix, &volume.target);
+            volume.name = anonymous_name(&prefix, &volume.target);
             volume.named = true;
             // `volume prune` removes it once its service is removed, as after `compose down`.
             volume.labels.insert(ANONYMOUS_LABEL.to_owned(), KEPT_ANONYMOUS.to_owned());
@@ -43,11 +42,10 @@ impl RunnerContext {
 
 /// The paths of the container's writable anonymous volumes.
 pub(super) fn paths(container: &ContainerInfo) -> Vec<String> {
-    let service = container.labels.get("com.docker.swarm.service.id").map_or("", String::as_str);
-    let kept = format!("anonymous.{service}.");
     let paths = container.spec.mounts.iter().filter_map(|mount| {
         let Mount::Volume(volume) = mount else { return None };
-        let is_anonymous = !volume.named || volume.name.starts_with(&kept);
+        let is_anonymous =
+            !volume.named || matches!(DataId::parse(&volume.name), DataId::Anonymous(_));
         let path = volume.target.to_string_lossy();
         (is_anonymous && !volume.read_only).then(|| format!("{path:.MAX_ANONYMOUS_PATH$}"))
     });

@@ -1,7 +1,7 @@
 //! Reports the host paths of a task, so that the managers keep its successors on this node.
 use super::{Order, RunnerContext};
 use shoal_common::spawn_blocking;
-use shoal_model::{TaskState, binds::is_host_path};
+use shoal_model::{TaskState, data::DataId};
 use shoal_volumes::{MountTable, Volumes, within};
 use std::{convert::Infallible, future::pending, path::Path, time::Duration};
 use tokio::sync::watch;
@@ -19,9 +19,11 @@ impl RunnerContext {
                 }
                 _ => Vec::new(),
             };
-            for path in names {
+            for data in names.into_iter().map(DataId::from) {
                 let volumes = self.runtime.volumes().clone();
-                if is_host_path(&path) && !volumes.has_host_path(&path) {
+                if let DataId::HostPath(path) = data
+                    && !volumes.has_host_path(&path)
+                {
                     let _ = spawn_blocking(move || report(&volumes, &path)).await;
                 }
             }

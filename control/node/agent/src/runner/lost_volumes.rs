@@ -7,7 +7,7 @@ use super::{Order, RunnerContext, Stop, check_stop, failed, stop_requested};
 use crate::inventory::describe_volumes;
 use shoal_common::{chain, spawn_blocking};
 use shoal_containers::Mount;
-use shoal_model::{DISPOSABLE_LABEL, Task, TaskState};
+use shoal_model::{AssignedTask, DISPOSABLE_LABEL, Task, TaskState};
 use shoal_volumes::{LOCAL, VolumeError, Volumes};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::watch, time::sleep};
@@ -92,8 +92,7 @@ impl RunnerContext {
             let Order::Assigned(assigned) = order else { return Err(Stop::Requested) };
             let id = assigned.task.id.clone();
             let named = named.to_vec();
-            let lost =
-                self.with_volumes(move |volumes| lost(volumes, &assigned.task, &named)).await?;
+            let lost = self.with_volumes(move |volumes| lost(volumes, &assigned, &named)).await?;
             if lost.is_empty() {
                 return check_stop(orders);
             }
@@ -131,13 +130,21 @@ impl RunnerContext {
 }
 
 /// The names of the lost volumes without which the task must not start.
-fn lost(volumes: &Volumes, task: &Task, named: &[NamedVolume]) -> Result<Vec<String>, VolumeError> {
+fn lost(
+    volumes: &Volumes,
+    assigned: &AssignedTask,
+    named: &[NamedVolume],
+) -> Result<Vec<String>, VolumeError> {
+    let task = &assigned.task;
+    let owner = assigned.anonymous_owner();
+    // A renamed service needs the data of its predecessor.
+    let users = [task.service_id.as_str(), owner.as_str()];
     let mut lost = Vec::new();
     for volume in named {
         let name = &volume.name;
         // Other services may have lost it, even if this one never had it here.
         let is_given_up = task.empty_volumes.contains(name);
-        if !is_given_up && !volumes.is_lost(name, &task.service_id) {
+        if !is_given_up && !users.iter().any(|user| volumes.is_lost(name, user)) {
             continue;
         }
         if is_given_up || !is_worth_keeping(volumes, volume) {
