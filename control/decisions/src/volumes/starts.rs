@@ -6,6 +6,7 @@ use super::mounts::mounts_volumes;
 use shoal_model::{
     AssignedTask,
     bugs::{self, Bug},
+    data::DataId,
 };
 use std::fmt;
 
@@ -16,8 +17,22 @@ pub struct Leaver {
     pub name: String,
     /// If not, its start is under way, and cannot be called off.
     pub runs: bool,
-    /// The volumes that it mounts for writing.
-    pub volumes: Vec<String>,
+    /// The data that it mounts for writing.
+    pub volumes: Vec<DataId>,
+}
+
+impl Leaver {
+    /// Whether it can change this data.
+    pub fn writes(&self, data: &DataId) -> bool {
+        self.volumes.iter().any(|written| written.overlaps(data))
+    }
+
+    /// Whether a task that writes this data has to wait for it, although the task owns none of it.
+    /// Services that still exist may share data on purpose, but never an anonymous volume.
+    pub fn precedes(&self, written: &[DataId], is_service_removed: bool) -> bool {
+        let mut shared = written.iter().filter(|data| self.writes(data));
+        shared.any(|data| is_service_removed || matches!(data, DataId::Anonymous(_)))
+    }
 }
 
 /// Why a task does not start yet.
@@ -48,7 +63,7 @@ pub fn obstacle<'a>(
     let own = &assigned.own_volumes;
     let writer = leavers.iter().find(|other| {
         let bug = if other.runs { Bug::StartBesideWriter } else { Bug::OverlookStartingWriter };
-        other.volumes.iter().any(|name| own.contains(name)) && !bugs::active(bug)
+        own.iter().any(|name| other.writes(&DataId::parse(name))) && !bugs::active(bug)
     });
     let superseded = own.iter().find(|name| is_superseded(name) && !bugs::active(Bug::IgnoreMarks));
     writer.map(Obstacle::Writer).or(superseded.map(|name| Obstacle::Superseded(name)))

@@ -12,7 +12,7 @@ use crate::{
 use proptest::prelude::*;
 use shoal_model::{
     Availability, Change, Fault, NodeState, Object, ObjectKind, Severity, State, Task, TaskState,
-    docker,
+    data::DataId, docker,
 };
 use std::collections::BTreeMap;
 
@@ -376,7 +376,7 @@ fn a_task_waits_for_a_writer_that_is_being_started_and_does_not_start_without_it
     let leavers = ["logs", "rows"].map(|name| Leaver {
         name: "old".into(),
         runs: false,
-        volumes: vec![name.into()],
+        volumes: vec![DataId::parse(name)],
     });
     assert_eq!(obstacle(&assigned, &leavers, |_| false), Some(Obstacle::Writer(&leavers[1])));
     assert_eq!(obstacle(&assigned, &leavers[..1], |name| name == "logs"), None);

@@ -147,6 +147,7 @@ impl Agent {
             dialer: config.dialer.clone(),
             reported: watch::Sender::new(reported),
             wanted: Mutex::default(),
+            with_service: Mutex::default(),
             network_owners: Mutex::default(),
             owner_watch: crate::owner_watch::OwnerWatch::of(&config.plane),
             certificate: config.certificate.clone(),

@@ -69,6 +69,9 @@ pub(crate) async fn dispatch(
             context.forget_unassigned(&assignment);
             let wanted = assignment.tasks.iter().filter(|assigned| assigned.task.is_wanted());
             *context.wanted.lock() = wanted.map(|assigned| assigned.task.id.clone()).collect();
+            let with_service = assignment.tasks.iter().filter(|assigned| !assigned.service_removed);
+            *context.with_service.lock() =
+                with_service.map(|assigned| assigned.task.id.clone()).collect();
             *context.network_owners.lock() = NetworkOwners::of(&assignment);
             let leftovers = leftovers(&context).into_iter().chain(runners.keys().cloned());
             for (task, order) in orders(&assignment, leftovers) {

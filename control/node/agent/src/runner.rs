@@ -78,6 +78,8 @@ pub(crate) struct RunnerContext {
     pub(crate) reported: watch::Sender<NodeDescription>,
     /// The assigned tasks that are not ordered to stop.
     pub(crate) wanted: parking_lot::Mutex<BTreeSet<String>>,
+    /// The assigned tasks whose service still exists.
+    pub(crate) with_service: parking_lot::Mutex<BTreeSet<String>>,
     pub(crate) network_owners: parking_lot::Mutex<NetworkOwners>,
     pub(crate) owner_watch: OwnerWatch,
     /// Secrets and configs of this node's tasks. `None` until a manager has sent them. They are
@@ -225,7 +227,7 @@ impl RunnerContext {
                 self.join_network(&assigned, &id, orders).await?;
                 let named = self.volumes_of(&id)?;
                 self.wait_for_data(task, &named, orders).await?;
-                self.wait_for_volumes(orders).await?;
+                self.wait_for_volumes(&id, orders).await?;
                 self.note_data(&assigned.task, named).await?;
                 self.seed_volumes(&assigned, orders).await?;
                 self.record(task, Some(Start::ThisBoot)).await?;

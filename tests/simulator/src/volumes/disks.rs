@@ -102,7 +102,7 @@ impl World {
             .map(|(id, runs)| Leaver {
                 name: id.to_owned(),
                 runs,
-                volumes: vec![volume.to_owned()],
+                volumes: vec![shoal_model::data::DataId::parse(volume)],
             })
             .collect();
         if obstacle(assigned, &leavers, |_| self.volumes.copies[&place].mark.superseded).is_some() {

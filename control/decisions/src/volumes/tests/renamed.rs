@@ -76,3 +76,15 @@ fn inherited_anonymous_volumes_survive_prunes_and_deployments_but_need_upgraded_
     let checked = anonymous::check_handover(&world.state, None, present);
     assert!(matches!(checked, Err(anonymous::HandoverError::Outdated(_))));
 }
+
+#[test]
+fn it_waits_for_the_stopping_task_of_its_predecessor_on_data_that_it_does_not_own() {
+    let volumes = ["/srv/data", "shared", KEPT].map(DataId::parse).to_vec();
+    let leaver = starts::Leaver { name: "db.1".into(), runs: true, volumes };
+    for name in ["/srv", "/srv/data/part", "shared", KEPT] {
+        let written = [DataId::parse(name)];
+        assert!(leaver.precedes(&written, true), "{name}");
+        assert_eq!(leaver.precedes(&written, false), name == KEPT, "{name}");
+    }
+    assert!(!leaver.precedes(&[DataId::parse("/srv/other")], true));
+}

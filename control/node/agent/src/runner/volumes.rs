@@ -1,9 +1,9 @@
 //! The start of a task that owns volumes.
-use super::{Order, RunnerContext, Stop, check_stop, stop_requested};
+use super::{Order, RunnerContext, Stop, check_stop, failed, stop_requested};
 use crate::container::task_of;
 use shoal_containers::{ContainerInfo, ContainerState, HealthStatus};
 use shoal_decisions::starts::{Leaver, Obstacle, obstacle};
-use shoal_model::{AssignedTask, TaskState};
+use shoal_model::{AssignedTask, TaskState, binds::is_system_path, data::DataId};
 use std::{pin::pin, time::Duration};
 use tokio::{sync::watch, time::sleep};
 
@@ -14,16 +14,25 @@ impl RunnerContext {
     /// Waits until the task's own volumes are current, and no task that is to stop has them.
     pub(super) async fn wait_for_volumes(
         &self,
+        id: &str,
         orders: &mut watch::Receiver<Order>,
     ) -> Result<(), Stop> {
+        let container = self.runtime.inspect(id).map_err(|error| failed(error.to_string()))?;
+        let written = written_by(&container);
         let volumes = self.runtime.volumes();
         let (mut changes, mut reported) = (volumes.changes(), String::new());
         loop {
             let order = orders.borrow().clone();
             let Order::Assigned(assigned) = order else { return Err(Stop::Requested) };
-            let own = &assigned.own_volumes;
-            let leavers = if own.is_empty() { Vec::new() } else { self.leavers(own) };
+            let has_data = !written.is_empty() || !assigned.own_volumes.is_empty();
+            let others = if has_data { self.runtime.list() } else { Vec::new() };
+            let leavers = Vec::from_iter(others.iter().filter_map(|other| self.leaver(other)));
+            let predecessor = others.iter().find_map(|other| {
+                let leaver = self.leaver(other)?;
+                leaver.precedes(&written, self.is_orphan(task_of(other)?)).then_some(leaver)
+            });
             let found = obstacle(&assigned, &leavers, |name| volumes.mark(name).superseded);
+            let found = found.or(predecessor.as_ref().map(Obstacle::Writer));
             let leases = self.runtime.leases();
             let unleased = assigned.own_volumes.iter().find(|name| leases.has_ended(name));
             let found = found.or(unleased.map(|name| Obstacle::Lease(name)));
@@ -60,23 +69,38 @@ impl RunnerContext {
         }
     }
 
-    fn leavers(&self, own: &[String]) -> Vec<Leaver> {
-        let leaver = |container: &ContainerInfo| {
-            let task = task_of(container).filter(|task| !self.wanted.lock().contains(*task))?;
-            let runs = container.state == ContainerState::Running;
-            // The report is read later than the container's state, so it may be a step ahead.
-            let reported = self.reports.get(task).map(|status| status.state);
-            let starts = container.state == ContainerState::Created
-                && matches!(reported, Some(TaskState::Starting | TaskState::Running));
-            let written = container.mounts.iter().filter(|mount| mount.read_write);
-            let volumes = written.map(|mount| {
-                let is_above =
-                    |path: &&String| mount.kind == "bind" && mount.source.starts_with(path);
-                own.iter().find(is_above).unwrap_or(&mount.name).clone()
-            });
-            let volumes = volumes.collect();
-            (runs || starts).then(|| Leaver { name: container.name.clone(), runs, volumes })
-        };
-        self.runtime.list().iter().filter_map(leaver).collect()
+    /// The order to stop may arrive later than the news of the service's removal.
+    fn is_orphan(&self, task: &str) -> bool {
+        !self.with_service.lock().contains(task)
     }
+
+    fn leaver(&self, container: &ContainerInfo) -> Option<Leaver> {
+        let task = task_of(container)?;
+        if !self.is_orphan(task) && self.wanted.lock().contains(task) {
+            return None;
+        }
+        let runs = container.state == ContainerState::Running;
+        // The report is read later than the container's state, so it may be a step ahead.
+        let reported = self.reports.get(task).map(|status| status.state);
+        let starts = container.state == ContainerState::Created
+            && matches!(reported, Some(TaskState::Starting | TaskState::Running));
+        (runs || starts).then(|| Leaver {
+            name: container.name.clone(),
+            runs,
+            volumes: written_by(container),
+        })
+    }
+}
+
+fn written_by(container: &ContainerInfo) -> Vec<DataId> {
+    let writable = container.mounts.iter().filter(|mount| mount.read_write);
+    let data = writable.filter_map(|mount| {
+        let source = mount.source.to_string_lossy();
+        match mount.kind {
+            "volume" => Some(DataId::parse(&mount.name)),
+            "bind" if !is_system_path(&source) => Some(DataId::parse(&source)),
+            _ => None,
+        }
+    });
+    data.collect()
 }
