@@ -9,15 +9,17 @@ mod tests;
 pub use findings::findings;
 pub(crate) use kinds::Kind;
 pub use labels::{CannotKeep, Omission, after_rollback, carry, inherited};
-pub(crate) use records::data_of;
 pub use records::{UnprotectError, after_update, before_removal, plan, unprotect};
+pub(crate) use records::{after_conversion, data_of};
 
 use crate::{
     filters::{Filters, load_for, takes_tasks},
-    volumes::{Constraints, claim_of_service, host_paths, owned_by_slot},
+    volumes::{
+        Constraints, claim_of_service, conversion::suggested_name, host_paths, owned_by_slot,
+    },
 };
 use shoal_common::durations;
-use shoal_model::{Load, Node, Service, State, Task, Timestamp, VolumeClaim, docker};
+use shoal_model::{Load, Node, Service, State, Task, Timestamp, VolumeClaim, data::DataId, docker};
 use std::{collections::BTreeSet, time::Duration};
 
 /// The volumes that each slot owns and has a claim on, with the claim's node unless that was removed.
@@ -48,10 +50,11 @@ pub(crate) fn check_service(
     let service = Service::new(String::new(), spec.clone(), Timestamp::default());
     let mut paths = spec.task_template.iter().flat_map(|it| host_paths::kept(&service, it));
     if let Some(kept) = paths.next().filter(|_| label == shoal_labels::STANDBY) {
+        let path = DataId::HostPath(kept.path);
         return Err(format!(
             "label {label}: a standby could not take over, because the task stays with the host \
-             path {}: use a named volume instead",
-            kept.path
+             path {path}: convert it into a named volume with `{}`",
+            path.convert_command(&suggested_name(&service, &path))
         ));
     }
     if owned_by_slot(&service, 1).is_empty() {

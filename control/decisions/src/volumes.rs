@@ -16,6 +16,7 @@
 //! | `choice` | an operator's choice of a copy, and the list of current ones |
 //! | `moves` | the steps by which the current copy passes to another node |
 //! | `course` | the order of those steps, further attempts, and giving up |
+//! | `conversion` | the steps by which any data becomes a named volume |
 //! | `generations` | finds claims that are behind the copies, as after a restore |
 //! | `sharing` | the volumes and services that have to stay on one node |
 //! | `succession` | whether a service has the data that a removed one had |
@@ -23,6 +24,7 @@
 pub mod anonymous;
 mod choice;
 mod claims;
+pub mod conversion;
 pub mod course;
 pub mod generations;
 pub(crate) mod host_paths;

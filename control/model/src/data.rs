@@ -136,6 +136,11 @@ impl DataId {
         }
     }
 
+    /// The directory in it that containers mount. A project's volume keeps its records beside that.
+    pub fn content_directory(&self) -> &'static str {
+        if matches!(self, DataId::ProjectFiles(_)) { "content" } else { "" }
+    }
+
     /// Its name as one word of a shell command.
     pub fn quoted(&self) -> String {
         let name = self.as_str();

@@ -65,6 +65,8 @@ pub enum VolumeCall {
     Move(MoveRequest),
     /// Ends the move of this volume, or forgets its failure. Lists the moves.
     Cancel(String),
+    /// Takes a step of a conversion.
+    Convert(Box<crate::data::ConversionStep>),
     /// Removes an old copy.
     RemoveCopy {
         /// Name of the volume.

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     diagnosis::{finding, list},
     schedules::label,
-    volumes::owned_by_slot,
+    volumes::{conversion::suggested_name, owned_by_slot},
 };
 use shoal_common::clean_path;
 use shoal_labels::{BACKUP, BACKUP_EXCLUDE, DISPOSABLE, STANDBY};
@@ -15,6 +15,7 @@ use shoal_model::{
     Fault, Finding, Node, Service, Severity, State, Task, TaskState,
     backups::{MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES, is_named, volume_and_service},
     binds::{bind_source, is_system_path, is_within, mounts_of},
+    data::{AnonymousOwner, DataId},
     docker::{Mount, MountType},
 };
 use std::collections::BTreeMap;
@@ -141,12 +142,33 @@ fn warning(fault: Fault, service: &Service, what: String, remedy: String) -> Fin
     finding(Severity::Warning, fault, &format!("service {}", service.name()), what, remedy)
 }
 
-fn report(fault: Fault, service: &Service, lead: &str, mut all: LeftOut<'_>) -> Option<Finding> {
+/// The data at this path in the container, if a conversion can make it a named volume.
+fn convertible(state: &State, service: &Service, path: &str) -> Option<DataId> {
+    let task = running(state, service).next().filter(|_| service.is_single())?;
+    match data_mounts(service).find(|mount| target(mount) == path).and_then(DataId::of_mount) {
+        Some(data) => why_not_path(state, service, data.host_path()?).is_none().then_some(data),
+        None => Some(AnonymousOwner::kept_by(service)?.volume(task.slot, path))
+            .filter(|data| node_of(state, task).is_some_and(|node| node.has_volume(data))),
+    }
+}
+
+fn report(
+    state: &State,
+    fault: Fault,
+    service: &Service,
+    lead: &str,
+    mut all: LeftOut<'_>,
+) -> Option<Finding> {
     all.retain(|target, _| !is_excluded(service, target));
     let entries = Vec::from_iter(all.iter().map(|(target, why)| format!("{target} ({why})")));
     let what = format!("{lead} {}", list(&Vec::from_iter(entries.iter().map(String::as_str))));
+    let command = all.keys().find_map(|path| {
+        let source = convertible(state, service, path)?.quoted();
+        Some(format!(": `shoal volume convert {source} {}`", suggested_name(service, path)))
+    });
+    let command = command.unwrap_or_default();
     let remedy = format!(
-        "move the data into a named local volume; if it needs no copy, add its path in the \
+        "move the data into a named local volume{command}; if it needs no copy, add its path in the \
          container to the service's label {BACKUP_EXCLUDE}"
     );
     (!all.is_empty()).then(|| warning(fault, service, what, remedy))
@@ -157,7 +179,7 @@ pub(super) fn of_backups(state: &State, all: &[Series]) -> Vec<Finding> {
     let services = state.services.values().filter(|it| schedule_of(&it.spec).is_some());
     let found = services.filter_map(|service| {
         let left_out = not_saved(state, service, all);
-        report(Fault::BackupIncomplete, service, "the service's backups leave out", left_out)
+        report(state, Fault::BackupIncomplete, service, "the service's backups leave out", left_out)
             .or_else(|| without_data(state, service, all))
     });
     found.collect()
@@ -188,6 +210,12 @@ pub(super) fn of_standbys(state: &State) -> impl Iterator<Item = Finding> {
     };
     state.services.values().filter(has_standby).filter_map(|service| {
         let left_out = not_copied(state, service);
-        report(Fault::StandbyIncomplete, service, "the service's standby does not copy", left_out)
+        report(
+            state,
+            Fault::StandbyIncomplete,
+            service,
+            "the service's standby does not copy",
+            left_out,
+        )
     })
 }

@@ -3,12 +3,12 @@ use super::{kinds::Kind, wants_protection};
 use crate::{
     copies,
     standby::Reports,
-    volumes::{anonymous, host_paths, owned_by_slot, succession::Site},
+    volumes::{anonymous, conversion, host_paths, owned_by_slot, succession::Site},
 };
 use shoal_labels::{BACKUP, STANDBY};
 use shoal_model::{
     Change, Service, State, VolumeClaim,
-    data::{AnonymousOwner, DataId, NodeId},
+    data::{AnonymousOwner, Conversion, DataId, NodeId},
     protection::{PROTECTIONS, Protection},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,6 +98,7 @@ pub fn plan(state: &State, reports: &Reports) -> Vec<Change> {
     }
     let mut changes = records.into_changes(state);
     changes.extend(anonymous::forget_owners(state));
+    changes.extend(conversion::forget_outdated(state));
     changes.truncate(MAX_CHANGES);
     changes
 }
@@ -139,6 +140,24 @@ pub fn before_removal(state: &State, service: &Service) -> Vec<Change> {
     let mut records = Records::of(state);
     records.follow(state, service);
     [records.into_changes(state), anonymous::before_removal(state, service)].concat()
+}
+
+/// Passes the protection of a conversion's source to its volume.
+pub(crate) fn after_conversion(state: &State, conversion: &Conversion) -> Vec<Change> {
+    let mut records = Records::of(state);
+    for record in PROTECTIONS.values(state) {
+        let is_left_there = is_orphan(state, &record)
+            && (record.volume.abilities().has_cluster_wide_name
+                || node_of(state, &record).is_none_or(|node| node == conversion.node));
+        let is_affected = is_left_there || conversion.services.contains(&record.service);
+        if is_affected && conversion.source.overlaps(&record.volume) {
+            if conversion.source.contains(&record.volume) {
+                records.entry(&record.volume, &record.service).labels.clear();
+            }
+            records.entry(&conversion.volume, &record.service).labels.extend(record.labels);
+        }
+    }
+    records.into_changes(state)
 }
 
 /// Ends the protection that a volume has kept although no service's labels ask for it.

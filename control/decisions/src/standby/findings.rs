@@ -172,7 +172,11 @@ fn incomplete(state: &State, group: &Group<'_>, pair: &Pair) -> Option<Finding> 
         state.nodes.get(&pair.standby).filter(|it| it.status.state == NodeState::Ready)?;
     let why = group.tied_to_host().or_else(|| group.check_all(state, standby).err())?;
     let what = format!("a takeover by {} would leave a service behind: {why}", standby.hostname());
-    let remedy = "change that service so that it can run there, or stop sharing the volume with it";
+    let remedy = if group.tied_to_host().is_some() {
+        "make that path a volume with shoal volume convert, or stop sharing the volume with that service"
+    } else {
+        "change that service so that it can run there, or stop sharing the volume with it"
+    };
     Some(warning(Fault::StandbyMissing, &pair.volumes, what, remedy))
 }
 

@@ -160,6 +160,14 @@ pub(super) fn has_lapsed(state: &State, claim: &VolumeClaim, node: &Node) -> boo
             && !state.nodes.values().any(|other| other.has_volume(&claim.volume))
 }
 
+/// Whether a conversion has taken the claim from the service, and only its history has the volume.
+fn is_released(service: &Service, task: &Task, node: &Node, volume: &str) -> bool {
+    !is_live(task)
+        && VolumeClaim::on(&node.volume_claims, volume).iter().any(|claim| claim.service.is_empty())
+        && !mounts::of_slot(service, &task.with_current_spec(service).spec, task.slot)
+            .contains_key(volume)
+}
+
 /// Changed claims, by node. Each node is changed once, whatever the number of its claims.
 #[derive(Default)]
 pub(crate) struct ClaimEdits {
@@ -188,7 +196,7 @@ impl ClaimEdits {
                     false => is_live(used.task),
                 }
             });
-            if !is_due {
+            if !is_due || is_released(service, used.task, node, &volume) {
                 continue;
             }
             let mut generation = 0;

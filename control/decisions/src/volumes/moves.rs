@@ -57,8 +57,10 @@ pub fn begin(state: &State, request: &MoveRequest, now: Timestamp) -> Result<Vec
     let mut data = volumes.iter().map(|name| DataId::parse(name));
     if let Some(path) = data.find(|data| !data.abilities().can_be_copied) {
         return Err(format!(
-            "its task uses the host path {path}, which Shoal does not copy: stop the service, copy \
-             the path to the other node, and run `shoal volume use {} NODE`",
+            "its task uses the host path {path}, which Shoal does not copy: convert it first with \
+             `{}`, or stop the service, copy the path to the other node, and run \
+             `shoal volume use {} NODE`",
+            path.convert_command("VOLUME"),
             path.quoted()
         ));
     }

@@ -17,7 +17,7 @@ use shoal_labels::{ANONYMOUS, FIRST_NODE};
 use shoal_model::{
     Availability, Load, Node, NodeState, Privileges, Service, State, Task, TaskState,
     bugs::{self, Bug},
-    data::DataId,
+    data::{CONVERSIONS, Conversion, DataId},
     docker,
 };
 use std::{
@@ -80,6 +80,7 @@ pub(super) enum Home<'a> {
 pub(crate) struct Volumes<'a> {
     state: &'a State,
     users: OnceCell<Users<'a>>,
+    conversions: OnceCell<Vec<Conversion>>,
     copies: OnceCell<BTreeMap<&'a str, Vec<&'a Node>>>,
     /// Owners that were placed since, by volume.
     placed: BTreeMap<String, Vec<Use<'a>>>,
@@ -133,6 +134,7 @@ impl<'a> Volumes<'a> {
         Volumes {
             state,
             users: OnceCell::new(),
+            conversions: OnceCell::new(),
             copies: OnceCell::new(),
             placed: BTreeMap::new(),
             groups: Groups::of(state),
@@ -157,6 +159,11 @@ impl<'a> Volumes<'a> {
 
     /// The nodes that the task's volumes allow.
     pub(crate) fn by_data(&self, task: &Task) -> Placement<'a> {
+        for conversion in self.conversions.get_or_init(|| CONVERSIONS.values(self.state)) {
+            if let Some(wait) = super::conversion::wait(self.state, conversion, task) {
+                return Placement::Waits(wait);
+            }
+        }
         let placement = self.by_named_volumes(task);
         if matches!(placement, Placement::On(..) | Placement::Waits(_)) {
             return placement;

@@ -1,4 +1,5 @@
 mod binds;
+mod conversions;
 mod courses;
 mod deleted;
 mod renamed;

@@ -1,9 +1,11 @@
 //! A volume as it was at one moment, as a tar, and back. All but [`thaw_all`] blocks.
 mod capture;
+mod convert;
 mod host_path;
 mod install;
 
 pub use capture::{Capture, capture};
+pub use convert::convert;
 pub use install::install;
 
 use capture::{Draft, Original};

@@ -17,8 +17,8 @@ mod target;
 mod writers;
 
 pub use backup::{
-    BackupError, Capture, Moment, capture, install, is_frozen_for_backup, restore, thaw_all,
-    try_restore,
+    BackupError, Capture, Moment, capture, convert, install, is_frozen_for_backup, restore,
+    thaw_all, try_restore,
 };
 pub use contents::{content_id, note_round};
 pub use own_copies::own_copies;

@@ -42,6 +42,7 @@ mod ui;
 mod unneeded;
 mod unsupported;
 pub(crate) mod volume_archives;
+mod volume_conversions;
 mod volume_recovery;
 mod volumes;
 
@@ -88,6 +89,7 @@ pub(crate) fn all(features: Vec<FeatureRoute>) -> Router<ApiContext> {
         .merge(volumes::routes())
         .merge(binds::routes())
         .merge(cluster_volumes::routes())
+        .merge(volume_conversions::routes())
         .merge(volume_recovery::routes())
         .merge(volume_archives::routes())
         .merge(of_features)

@@ -36,6 +36,8 @@ pub enum VolumeCommand {
         #[arg(long, hide = true, value_name = "BYTES")]
         trial: Option<u64>,
     },
+    /// Copy a host path or volume into a named volume, and restart its services with that volume
+    Convert(VolumeConvert),
     /// Create a volume
     Create(VolumeCreate),
     /// Display detailed information on one or more volumes
@@ -108,6 +110,18 @@ pub enum VolumeCommand {
         #[arg(required = true)]
         volumes: Vec<String>,
     },
+}
+
+/// `volume convert`.
+#[derive(Args, Clone, Debug)]
+pub struct VolumeConvert {
+    /// Host path or volume to copy; it is not deleted
+    pub source: String,
+    /// Name of the new volume; for a stack, STACK_NAME
+    pub volume: String,
+    /// Node with the source, if the cluster knows of none or several
+    #[arg(long)]
+    pub node: Option<String>,
 }
 
 /// `volume create`.

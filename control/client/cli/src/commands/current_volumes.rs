@@ -70,8 +70,9 @@ pub(crate) async fn warn_of_those_on(client: &Client, node: &str) {
         let (name, services) = (&volume.name, volume.services.join(", "));
         if !DataId::parse(name).abilities().can_be_copied {
             eprintln!(
-                "WARNING: the path {name} stays on {}, and the tasks of {services} wait for it; to \
-                 continue elsewhere, copy it to another node and run `shoal volume use {} NODE`",
+                "WARNING: the path {name} stays on {0}, and the tasks of {services} wait for it; to \
+                 continue elsewhere, copy it to another node and run `shoal volume use {1} NODE`, \
+                 or make it a volume that can move: `shoal volume convert {1} VOLUME`",
                 volume.node,
                 shell_words::quote(name)
             );

@@ -75,6 +75,7 @@ mod upload;
 mod values;
 mod volume;
 mod volume_backup;
+mod volume_convert;
 mod volume_copies;
 mod volume_move;
 mod volume_recover;

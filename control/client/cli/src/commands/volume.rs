@@ -15,6 +15,7 @@ use shoal_model::copies::{CopyKind, ListedCopy};
 
 pub(crate) async fn run(client: &Client, command: VolumeCommand) -> CliResult<()> {
     match command {
+        VolumeCommand::Convert(asked) => super::volume_convert::run(client, asked).await,
         VolumeCommand::Create(create) => self::create(client, create).await,
         VolumeCommand::Inspect { volumes, shown } => {
             let path = |v: &str| format!("/volumes/{}", escape(v));

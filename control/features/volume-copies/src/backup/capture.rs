@@ -43,7 +43,7 @@ impl Original {
 
 /// A copy that follows its original until the writers are frozen.
 pub(super) struct Draft {
-    original: Original,
+    pub(super) original: Original,
     pub(super) copy: Incoming,
     /// A single file has none.
     mirror: Option<Mirror>,
@@ -76,6 +76,10 @@ impl Draft {
         }
         draft.pass(Pass::Live)?;
         Ok(draft)
+    }
+
+    pub(super) fn is_single_file(&self) -> bool {
+        self.mirror.is_none()
     }
 
     fn pass(&mut self, pass: Pass) -> io::Result<()> {

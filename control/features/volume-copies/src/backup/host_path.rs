@@ -19,7 +19,7 @@ use std::{
 };
 
 /// The only entry in the copy of a bind-mounted file.
-const SINGLE_FILE: &str = "bind-mounted-file";
+pub(super) const SINGLE_FILE: &str = "bind-mounted-file";
 
 pub(super) struct HostPath {
     given: PathBuf,

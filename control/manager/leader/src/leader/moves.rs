@@ -13,11 +13,11 @@ use crate::{
 use mover::Mover;
 use parking_lot::Mutex;
 use shoal_common::spawn;
-use shoal_decisions::{course::MoveKey, moves};
+use shoal_decisions::{conversion, course::MoveKey, moves};
 use shoal_identity::{Dialer, NodeCertificate};
 use shoal_model::{
     Change, ControlError, ErrorKind, MovePhase, MoveStatus, Node, Object, State, VolumeCall,
-    VolumeMove,
+    VolumeMove, data::ConversionStep,
 };
 use shoal_rpc::{VolumeDiscard, volumes_client::VolumesClient};
 use shoal_store::Store;
@@ -98,6 +98,7 @@ impl Moves {
                 })
                 .await?;
             }
+            VolumeCall::Convert(step) => return self.convert(&step).await,
             VolumeCall::Cancel(volume) => self.cancel(&volume).await?,
             VolumeCall::RemoveCopy { volume, node } => self.remove_copy(&volume, &node).await?,
         }
@@ -106,6 +107,22 @@ impl Moves {
             .read(|state| all(state).map(|(n, one)| self.status(state, n, one)).collect());
         self.called.notify_one();
         serde_json::to_string(&list).map_err(|error| refuse(ErrorKind::Unknown, error))
+    }
+
+    async fn convert(&self, step: &ConversionStep) -> Result<String, ControlError> {
+        let mut after = None;
+        edit::step(&self.store, |state| {
+            let outcome =
+                conversion::step(state, step, clock::now()).map_err(|error| error.to_string())?;
+            after = Some(outcome.conversion);
+            Ok(outcome.changes)
+        })
+        .await?;
+        tracing::debug!(?step, "took a step of a conversion");
+        if let ConversionStep::Finish(conversion) = step {
+            self.mark(&[conversion.volume.to_string()]).await;
+        }
+        serde_json::to_string(&after).map_err(|error| refuse(ErrorKind::Unknown, error))
     }
 
     fn status(&self, state: &State, from: &Node, one: &VolumeMove) -> MoveStatus {

@@ -30,7 +30,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/http/certificates /shoal/image-fetches/{*} \
          /shoal/copies/{}/unprotect /shoal/volumes/reinstate /shoal/log-level \
          /shoal/binds/keep /shoal/node-binds/keep /shoal/node-binds/report /shoal/node-binds/seed-preview \
-         /shoal/tokens /shoal/volume-moves/{}",
+         /shoal/tokens /shoal/volume-conversions /shoal/node-conversions /shoal/volume-moves/{}",
     ),
     (
         "PUT",
