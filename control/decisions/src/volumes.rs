@@ -12,6 +12,7 @@
 //! | `anonymous` | anonymous volumes that pass to the next task |
 //! | `claims` | makes and drops claims, for the orchestrator |
 //! | `placement` | where a task may run and why it waits, for the scheduler |
+//! | `replicas` | new replicas that would start without the data |
 //! | `losses` | tasks that wait on their node for a volume that was deleted |
 //! | `choice` | an operator's choice of a copy, and the list of current ones |
 //! | `moves` | the steps by which the current copy passes to another node |
@@ -32,6 +33,7 @@ pub(crate) mod losses;
 mod mounts;
 pub mod moves;
 mod placement;
+mod replicas;
 pub(crate) mod sharing;
 pub mod starts;
 pub(crate) mod succession;
@@ -49,6 +51,7 @@ pub(crate) use mounts::{
 };
 pub use placement::suitable_nodes;
 pub(crate) use placement::{Constraints, Placement, Volumes, Wait};
+pub use replicas::empty_replicas_warning;
 
 /// Whether the node has version 0.5.0 or an earlier one.
 fn predates_data_ids(node: &shoal_model::Node) -> bool {

@@ -343,6 +343,8 @@ async fn update(
         );
         warnings.extend(labels::of_service(&spec, Some(&present))?);
         warnings.extend(scaling_warnings(Some(&present), &spec));
+        warnings
+            .extend(ctx.read(|state| shoal_decisions::empty_replicas_warning(state, &id, &spec))?);
         warnings.extend(unverified(&present, &spec));
         warnings.extend(first_list(&present, &spec));
         check_addresses(&ctx, Some(&id), &spec)?;

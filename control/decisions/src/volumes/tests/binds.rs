@@ -117,3 +117,25 @@ fn a_task_stays_with_its_path_when_a_rollback_drops_the_label() {
     assert_eq!(nodes(&world, "db"), ["n1"]);
     assert!(is_warned(&world));
 }
+
+#[test]
+fn more_replicas_are_a_warning_only_if_they_may_lack_the_data() {
+    let warns = |data: docker::Mount, node: Option<&str>| {
+        let mut world = cluster();
+        world.service("db", 1, &[], |spec| {
+            mount(spec, data);
+            label(spec, BINDS, "keep");
+            node.into_iter().for_each(|node| pin(spec, node));
+        });
+        run(&mut world);
+        let before = world.state.clone();
+        world.scale("db", 3);
+        empty_replicas_warning(&before, "svc-db", &world.of("db").spec).is_some()
+    };
+    assert!(warns(volume("rows"), None));
+    assert!(warns(bind("/srv/data"), None));
+    assert!(!warns(volume("rows"), Some("n1")));
+    for data in [volume("nas"), volume("rows{{.Task.Slot}}"), disposable_volume("cache")] {
+        assert!(!warns(data, None));
+    }
+}
