@@ -128,8 +128,36 @@ async fn update(Path(name): Path<String>) -> ApiError {
 
 async fn remove(State(ctx): State<ApiContext>, Path(name): Path<String>, params: Params) -> Answer {
     let force = params.flag("force");
-    blocking(&ctx, move |volumes| volumes.remove(&name, force)).await??;
-    Ok(no_content())
+    let holders = other_holders(&ctx, &name);
+    let volume = name.clone();
+    let ignores_missing = holders.is_none();
+    let removed = blocking(&ctx, move |volumes| match volumes.inspect(&volume) {
+        Err(missing @ VolumeError::NotFound { .. })
+            if !ignores_missing && !volumes.has_host_path(&volume) =>
+        {
+            Err(missing)
+        }
+        _ => volumes.remove(&volume, force),
+    });
+    match (removed.await?, holders) {
+        (Err(missing @ VolumeError::NotFound { .. }), Some(hosts)) => {
+            let text =
+                format!("{missing} on this node, but {name} is on {hosts}: run the command there");
+            // With --force, clients take "not found" for success.
+            Err(if force { ApiError::conflict(text) } else { ApiError::not_found(text) })
+        }
+        (removed, _) => Ok(removed.map(|()| no_content())?),
+    }
+}
+
+/// The host names of the other nodes with this volume. Only a manager knows of any.
+fn other_holders(ctx: &ApiContext, name: &str) -> Option<String> {
+    let own = ctx.swarm.info().node_id;
+    let hosts = ctx.read(|state| {
+        let holders = state.nodes.values().filter(|node| node.id != own && node.has_volume(name));
+        shoal_model::some_of(holders.map(|node| node.hostname()))
+    });
+    hosts.ok().flatten()
 }
 
 async fn prune(
