@@ -19,11 +19,6 @@ const SYSTEM_PATHS: &str = "/ /etc /etc/group /etc/hostname /etc/hosts /etc/loca
 /// Desktops mount removable disks here.
 const REMOVABLE_DISKS: &str = "/run/media";
 
-/// Whether a claimed name is a host path rather than a volume.
-pub fn is_host_path(name: &str) -> bool {
-    name.starts_with('/')
-}
-
 /// Whether a path is a directory or lies below it.
 pub fn is_within(path: &str, directory: &str) -> bool {
     Path::new(path).starts_with(directory)

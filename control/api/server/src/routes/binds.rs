@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use shoal_bind_mounts::{KeepPath, NodeId};
 use shoal_common::clean_path;
-use shoal_model::{ControlCall, Node, binds::is_host_path};
+use shoal_model::{ControlCall, Node, data::DataId};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -68,7 +68,9 @@ pub(super) async fn record_if_path(
     name: String,
     node: &str,
 ) -> Result<String, ApiError> {
-    let Some(cluster) = cluster.filter(|_| is_host_path(&name)) else { return Ok(name) };
+    let Some(cluster) = cluster.filter(|_| DataId::parse(&name).host_path().is_some()) else {
+        return Ok(name);
+    };
     let node = NodeId(node.to_owned());
     let request = KeepPath { path: clean_path(&name), node, ..KeepPath::default() };
     record(ctx, cluster, &request).await?;

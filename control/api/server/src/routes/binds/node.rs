@@ -11,7 +11,7 @@ use serde_json::json;
 use shoal_bind_mounts::KeepPath;
 use shoal_common::spawn_blocking;
 use shoal_files::{PathReport, SeededVolume, Tree};
-use shoal_model::binds::{is_host_path, is_system_path};
+use shoal_model::binds::is_system_path;
 use shoal_volumes::{MountTable, within};
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc, time::Duration};
 
@@ -50,7 +50,7 @@ fn describe(path: &Path, wants_digest: bool, mounts: &MountTable) -> PathReport 
 
 pub(super) async fn keep(State(ctx): State<ApiContext>, body: Body) -> Answer {
     let KeepPath { path, create, .. } = read(body).await?;
-    if let Some(relative) = create.iter().chain([&path]).find(|path| !is_host_path(path)) {
+    if let Some(relative) = create.iter().chain([&path]).find(|path| !path.starts_with('/')) {
         return Err(ApiError::bad(format!("{relative} is not an absolute path")));
     }
     let kept = spawn_blocking(move || {

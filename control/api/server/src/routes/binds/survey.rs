@@ -14,7 +14,8 @@ use serde_json::json;
 use shoal_bind_mounts::{Claim, NodeId, NodeSurvey, ServiceSurvey, Survey, SurveyRequest};
 use shoal_model::{
     Availability, Node, NodeState, Service, State, TaskState, VolumeClaim,
-    binds::{FilesImage, bind_source, is_host_path, mounts_of, overlap},
+    binds::{FilesImage, bind_source, mounts_of, overlap},
+    data::DataId,
 };
 use shoal_roles::Scope;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +65,11 @@ async fn ask_nodes(
 ) {
     let mounts = request.services.values().flat_map(mounts_of);
     let written = mounts.filter(|mount| mount.read_only != Some(true)).filter_map(bind_source);
-    let claimed = survey.claims.iter().map(|claim| &claim.name).filter(|name| is_host_path(name));
+    let claimed = survey
+        .claims
+        .iter()
+        .map(|claim| &claim.name)
+        .filter(|name| DataId::parse(name).host_path().is_some());
     // Only the copies of writable paths are compared, so only they need a digest.
     let mut paths = BTreeMap::from_iter(request.paths.iter().map(|path| (path.clone(), false)));
     paths
@@ -90,7 +95,7 @@ fn of_state(state: &State, request: &SurveyRequest, scope: Option<&Scope<'_>>) -
     let mounts = request.services.values().flat_map(mounts_of);
     let mounted = BTreeSet::from_iter(mounts.filter_map(|mount| mount.source.as_deref()));
     let concerns = |name: &str, service: &str| {
-        if is_host_path(name) {
+        if DataId::parse(name).host_path().is_some() {
             let is_near =
                 service.starts_with(&prefix) || request.paths.iter().any(|it| overlap(it, name));
             // A deployer has to know where its stack's data is, or it would start an empty volume.
