@@ -124,6 +124,8 @@ pub enum Fault {
     VolumeSplit,
     /// A task writes to a host path, and its successor may start on another node.
     BindNotKept,
+    /// An orphaned service or a standalone container writes the same data as a task.
+    SecondWriter,
     /// A copy of a volume is newer than the cluster's state knows.
     VolumeDisputed,
     /// A volume is out of reach, and its standby could take over.

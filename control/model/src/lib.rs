@@ -23,6 +23,7 @@ mod control;
 pub mod copies;
 pub mod data;
 mod dependency;
+pub mod engines;
 mod failure;
 mod failures;
 mod findings;

@@ -30,6 +30,9 @@ pub struct NodeHealth {
     /// Services with a task on this node whose metrics cannot be scraped.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failing_scrapes: Vec<crate::scrapes::FailingScrape>,
+    /// Standalone containers that write the data of its tasks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub second_writers: Vec<crate::engines::SecondWriter>,
     /// The host's firewall and the published ports.
     pub firewall: FirewallHealth,
     /// Ports of services at which single containers answer on this node.

@@ -32,6 +32,7 @@ pub use consents::Consents;
 pub use error::PlanError;
 pub use path_map::PathMap;
 pub use plan::{Note, Plan, PlannedMount, Seed, ServiceChange, Weight, plan};
+pub use shoal_model::engines;
 pub use stack::{
     Adoption, Deployed, Fate, Orphan, Packed, Project, Replicas, Service, Source, Stack, Volume,
 };

@@ -219,6 +219,7 @@ impl HealthMonitor {
             api_certificate_ends: (self.sources.api_certificate_ends)(),
             oom_kills: crate::oom_kills(&self.sources.runtime, now),
             failing_scrapes: self.sources.scraper.failing(now),
+            second_writers: Vec::new(),
             firewall: plane.firewall_health(),
             kept_ports: plane.kept_ports(),
             paths: self.faulty_paths(now),

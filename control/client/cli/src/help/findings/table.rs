@@ -506,6 +506,11 @@ entries! {
                 move --cancel VOLUME`.",
             guide: "data/volumes.md#move-a-database-to-another-node",
         }
+        SecondWriter {
+            meaning: "An orphaned service or a standalone container writes the same data as a task.",
+            fix: "Remove the service, or stop the container. Two database servers corrupt their data.",
+            guide: "start/migrate-from-compose.md#everyday-commands",
+        }
         BindNotKept {
             meaning: "A task writes to a host path, and its replacement may start on another node \
                 without that data.",
