@@ -50,6 +50,7 @@ impl<'a> Scope<'a> {
         let service = self.open_service(&task.service_id)?;
         let task_template = Some((*task.spec).clone());
         let spec = docker::ServiceSpec { task_template, ..service.spec.clone() };
+        self.check_path_users(&spec)?;
         self.check_open(service, &spec).and_then(|()| self.check_group(&spec))
     }
 
@@ -95,7 +96,7 @@ impl<'a> Scope<'a> {
         })
     }
 
-    fn check_network(&self, request: &docker::NetworkCreateRequest) -> Verdict {
+    pub(crate) fn check_network(&self, request: &docker::NetworkCreateRequest) -> Verdict {
         let labels = borrowed_labels(request.labels.as_ref());
         let stack =
             self.check_name("network", &request.name, labels.get(STACK_LABEL).copied(), true)?;

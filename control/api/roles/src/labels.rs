@@ -178,7 +178,7 @@ impl Scope<'_> {
     }
 
     /// The volumes belong to the services that have them now, or else to the last one that had them.
-    fn has_anonymous_volumes(&self, owner: &str) -> bool {
+    pub(crate) fn has_anonymous_volumes(&self, owner: &str) -> bool {
         let services = self.state.services.values();
         let mut users =
             services.filter(|service| AnonymousOwner::of(service).as_str() == owner).peekable();

@@ -9,13 +9,16 @@
 mod calls;
 mod fields;
 mod frontends;
+mod grants;
 mod labels;
 mod neighbours;
+mod revisions;
 mod scope;
 mod service;
 mod tokens;
 
 pub use fields::FIELDS;
+pub use grants::grants;
 pub use labels::{LabelClass, label_class};
 pub use scope::{STACK_LABEL, Scope};
 pub use tokens::{

@@ -26,7 +26,7 @@ impl Scope<'_> {
             .map_err(|why| Refusal(format!("an admin has given service {name} more: {why}")))
     }
 
-    fn is_closed(&self, service: &Service) -> bool {
+    pub(crate) fn is_closed(&self, service: &Service) -> bool {
         self.check_open(service, &service.spec).is_err()
     }
 
@@ -36,6 +36,7 @@ impl Scope<'_> {
         present: Option<&docker::ServiceSpec>,
     ) -> Verdict {
         VolumeNames::of(spec).try_for_each(|own| self.check_users(&own))?;
+        self.check_path_users(spec)?;
         self.check_group(spec)?;
         self.check_hosts(spec)?;
         self.check_frontends(spec, present)?;

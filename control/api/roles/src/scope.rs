@@ -1,7 +1,10 @@
 //! Whose an object is: it belongs to the stack in its label, and without that label to the stack with
 //! whose name and an underscore its own name begins.
 use shoal_model::{Dependency, Network, Service, State, Task, access::Permit, docker};
-use std::{cell::OnceCell, collections::BTreeSet};
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// The label that `stack deploy` gives to all objects of a stack.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -12,6 +15,7 @@ pub struct Scope<'a> {
     pub(crate) state: &'a State,
     pub(crate) permit: &'a Permit,
     others: OnceCell<BTreeSet<&'a str>>,
+    pub(crate) grants: OnceCell<BTreeMap<&'a str, Vec<docker::Mount>>>,
 }
 
 /// Whether a name begins with a stack's and an underscore.
@@ -38,7 +42,7 @@ pub(crate) fn stacks_of_services(state: &State) -> BTreeSet<&str> {
 impl<'a> Scope<'a> {
     /// The scope of a token in this state.
     pub fn new(state: &'a State, permit: &'a Permit) -> Scope<'a> {
-        Scope { state, permit, others: OnceCell::new() }
+        Scope { state, permit, others: OnceCell::new(), grants: OnceCell::new() }
     }
 
     /// The stacks that have services, and are not the token's.

@@ -96,13 +96,14 @@ impl Scope<'_> {
         present: Option<&docker::ServiceSpec>,
     ) -> Verdict {
         let stack = self.check_name("service", name_of(spec), label_of(spec), present.is_none())?;
+        let inherited = shoal_decisions::protection::inherited(self.state, spec);
+        let spec = &self.without_granted(stack, spec)?;
         let (template, container) = (spec.task_template.as_ref(), container_of(spec));
         let (Some(template), Some(container)) = (template, container) else {
             return Err(Refusal(admin_only("a service without a container")));
         };
         check_mount_types(container)?;
         fields::check("Service", &json!(spec))?;
-        let inherited = shoal_decisions::protection::inherited(self.state, spec);
         let labels = borrowed_labels(spec.labels.as_ref());
         let mut before = borrowed_labels(present.and_then(|present| present.labels.as_ref()));
         // An admin gave these to the service's volumes before the stack was removed.
@@ -180,7 +181,7 @@ impl Scope<'_> {
             ensure(self.has(&names.start, None) && !self.others().iter().any(may_be_of), || {
                 format!(
                     "the volume {names} may belong to others: its name has to begin with {stack}_, \
-                     and with no other stack's name"
+                     and with no other stack's name, unless an admin has deployed {stack} with it"
                 )
             })
         })

@@ -4,6 +4,7 @@
 
 mod classes;
 mod deployer;
+mod grants;
 mod tokens;
 
 use serde_json::{Value, json};
