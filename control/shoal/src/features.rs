@@ -19,6 +19,7 @@ const FEATURES: &[Feature] = &[
     shoal_floating_addresses::FEATURE,
     shoal_backups::FEATURE,
     shoal_alerts::FEATURE,
+    shoal_stacks::FEATURE,
     shoal_support_bundle::FEATURE,
 ];
 
@@ -103,12 +104,13 @@ mod tests {
     use shoal_api::feature::needs_admin;
 
     #[test]
-    fn only_the_lists_of_standbys_and_backups_are_open_to_readers() {
+    fn only_stacks_and_the_lists_of_standbys_and_backups_are_open_to_tokens() {
         let all = routes();
         let patterns = all.iter().map(|route| route.pattern);
         let open = Vec::from_iter(patterns.filter(|pattern| {
             let (method, path) = pattern.split_once(' ').unwrap();
-            !needs_admin(&all, &method.parse().unwrap(), path)
+            !path.starts_with("/shoal/stacks/{stack}/")
+                && !needs_admin(&all, &method.parse().unwrap(), path)
         }));
         assert_eq!(open, ["GET /shoal/standbys", "GET /shoal/backups"]);
     }

@@ -91,8 +91,13 @@ pub struct FeatureRoute {
 pub enum Access {
     /// Only admins.
     Admins,
-    /// Also viewers, deployers and the read-only socket. This opens only a path without parameters.
+    /// Also viewers, deployers and the read-only socket.
     Readers(Listing),
+    /// Also the viewers and deployers of the stack that the path's first parameter names, and the
+    /// read-only socket. The response must have no variables.
+    StackViewers,
+    /// Also the deployers of that stack.
+    StackDeployers,
 }
 
 /// The shape of a response, which tells the gate how to hide the objects of other stacks.

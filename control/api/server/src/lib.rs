@@ -25,6 +25,7 @@ mod diagnosis;
 mod error;
 mod events;
 pub mod feature;
+mod fence;
 mod filters;
 mod gate;
 mod image_source;

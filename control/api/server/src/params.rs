@@ -96,7 +96,7 @@ impl Params {
 
 /// Maximum length of the JSON body of a request to this path, bytes.
 pub(crate) fn max_json(path: &str) -> usize {
-    let is_service = path.contains("/services/");
+    let is_service = path.contains("/services/") || path.contains("/shoal/stacks/");
     let lists_files = path.ends_with("/seed-preview");
     if is_service || lists_files || path.ends_with("/containers/create") {
         MAX_WITH_PORTS

@@ -5,10 +5,9 @@ use crate::{
     cluster::{Cluster, NodeApis},
     context::ApiContext,
     error::ApiError,
+    fence::pass_fenced,
     gate::Gate,
-    params,
-    pass::pass,
-    routes,
+    params, routes,
 };
 use axum::{
     Router,
@@ -129,7 +128,7 @@ async fn answer(ctx: ApiContext, routes: Router, mut request: Request) -> Respon
         request = Request::from_parts(parts, body);
     }
     match checked {
-        Ok(()) => pass(routes, request).await,
+        Ok(()) => pass_fenced(&ctx, routes, request).await.into_response(),
         Err(e) => e.into_response(),
     }
 }

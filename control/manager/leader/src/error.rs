@@ -186,6 +186,7 @@ pub(crate) fn refused_by(status: &Status) -> ControlError {
         Code::AlreadyExists => ErrorKind::AlreadyExists,
         Code::Unavailable | Code::ResourceExhausted => ErrorKind::Unavailable,
         Code::Aborted => ErrorKind::Unconfirmed,
+        Code::Unimplemented => ErrorKind::Unimplemented,
         Code::PermissionDenied | Code::Unauthenticated => ErrorKind::PermissionDenied,
         _ => ErrorKind::Unknown,
     };

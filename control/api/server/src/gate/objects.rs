@@ -172,6 +172,7 @@ fn of_cluster(
             let service = lookup::service(state, reference)?;
             (scope.has_service(service), Some(&service.id).filter(|_| object == Object::Service))
         }
+        Object::Stack => (scope.has(reference, Some(reference)), None),
         Object::ServiceName => (scope.has_service_named(reference), None),
         Object::Task => {
             lookup::task(state, reference).map(|it| (scope.has_task(it), Some(&it.id)))?

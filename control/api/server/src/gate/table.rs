@@ -31,6 +31,7 @@ impl Audience {
 pub(crate) enum Object {
     /// Nothing that belongs to a stack. Handlers that change something check it by `Limits`.
     Nothing,
+    Stack,
     Service,
     /// A service that may have been removed.
     ServiceName,
@@ -77,7 +78,7 @@ pub(crate) enum Shown {
 /// A route for others than admins.
 #[derive(Debug)]
 pub(crate) struct Route {
-    /// Method and path. `{}` is one part of a path, and `{*}` any number.
+    /// Method and path. `{}` or `{name}` is one part of a path, and `{*}` any number.
     pub(crate) pattern: &'static str,
     pub(super) audience: Audience,
     pub(super) object: Object,
@@ -189,7 +190,8 @@ const LOGGED_READS: [&str; 9] = [
 ];
 
 /// These change nothing that matters, and come often.
-const UNLOGGED_POSTS: [&str; 8] = [
+const UNLOGGED_POSTS: [&str; 9] = [
+    "POST /shoal/stacks/{}/renew",
     "POST /shoal/binds/survey",
     "POST /shoal/binds/seed-preview",
     "POST /shoal/layers/missing",
@@ -209,7 +211,7 @@ pub(crate) fn parameter<'a>(pattern: &str, method: &Method, path: &'a str) -> Op
     let (mut parts, mut first) = (path.split('/'), None);
     for expected in pattern.split('/') {
         match parts.next()? {
-            part if expected == "{}" && !part.is_empty() => first = first.or(Some(part)),
+            part if expected.starts_with('{') && !part.is_empty() => first = first.or(Some(part)),
             part if part == expected => {}
             _ => return None,
         }
@@ -222,6 +224,8 @@ pub(super) fn of_features(features: &[FeatureRoute]) -> Vec<Route> {
     let open = features.iter().filter_map(|one| {
         let shown = match one.access {
             Access::Admins => return None,
+            Access::StackViewers => return Some(route(one.pattern, Readers, Stack, AsItIs)),
+            Access::StackDeployers => return Some(route(one.pattern, Deployers, Stack, AsItIs)),
             Access::Readers(Listing::Volumes) => Volumes,
             Access::Readers(Listing::Backups) => Backups,
         };

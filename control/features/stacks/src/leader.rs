@@ -1,0 +1,114 @@
+//! Runs the [`Ledger`] on the leader. One task expires leases until the term ends, and sleeps while
+//! there are none.
+use crate::{
+    error::HistoryError,
+    ledger::{Ledger, Now, acquisition},
+    revisions,
+};
+use serde_json::json;
+use shoal_common::boxed;
+use shoal_manager::{
+    Manager, clock, edit,
+    feature::{ManagerPart, NewTerm, Reply},
+};
+use shoal_model::{
+    Change, ControlCall, ControlError, DataFormat, ErrorKind, Finding, State, Timestamp,
+    stacks::{LeaseAction, StackCall},
+};
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    sync::{Mutex, Notify},
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(crate) fn create(_term: &NewTerm) -> Arc<dyn ManagerPart> {
+    Arc::new(Leader { ledger: Mutex::default(), called: Notify::new(), start: Instant::now() })
+}
+
+struct Leader {
+    /// Locked until a step's changes are applied.
+    ledger: Mutex<Ledger>,
+    called: Notify,
+    start: Instant,
+}
+
+#[boxed]
+impl ManagerPart for Leader {
+    async fn run(self: Arc<Self>, manager: Manager, stop: CancellationToken) {
+        stop.run_until_cancelled(self.expire(&manager)).await;
+    }
+
+    async fn call(self: Arc<Self>, manager: &Manager, call: ControlCall) -> Option<Reply> {
+        let ControlCall::Stack(call) = call else { return None };
+        Some(self.handle(manager, &call).await)
+    }
+
+    fn findings(&self, _manager: &Manager, _now: Timestamp) -> Vec<Finding> {
+        Vec::new()
+    }
+}
+
+impl Leader {
+    fn now(&self) -> Now {
+        Now { time: clock::now(), uptime: self.start.elapsed() }
+    }
+
+    async fn expire(&self, manager: &Manager) {
+        loop {
+            let mut ledger = self.ledger.lock().await;
+            let now = self.now();
+            if let Err(error) = apply(manager, |state| ledger.handle_timeout(state, now)).await {
+                tracing::debug!(%error, "cannot expire the leases of stacks");
+            }
+            let is_idle = ledger.is_idle();
+            drop(ledger);
+            if is_idle {
+                self.called.notified().await;
+            }
+            sleep(EXPIRY_INTERVAL).await;
+        }
+    }
+
+    async fn handle(&self, manager: &Manager, call: &StackCall) -> Reply {
+        let mut ledger = self.ledger.lock().await;
+        if matches!(call.action, LeaseAction::Acquire(_)) {
+            enable_records(manager).await?;
+        }
+        self.called.notify_one();
+        apply(manager, |state| ledger.handle_call(state, call, self.now())).await?;
+        let response = manager.store().read(|state| match call.action {
+            LeaseAction::Acquire(_) => acquisition(state, call).map(|result| json!(result)),
+            LeaseAction::Begin { .. } => revisions::list(state, &call.stack)
+                .map(|history| json!(revisions::without_permits(history))),
+            LeaseAction::Renew | LeaseAction::Finish(_) => Ok(json!({})),
+        });
+        Ok(response?.to_string())
+    }
+}
+
+/// A new cluster has no records on its first day. If it cannot get them, clients deploy without a lease.
+async fn enable_records(manager: &Manager) -> Result<(), ControlError> {
+    let lacks_records = || manager.store().read(State::format) == DataFormat::V6;
+    if lacks_records()
+        && let Err(error) = manager.store().set_format(DataFormat::V7).await
+        && lacks_records()
+    {
+        let text = format!("the cluster cannot switch to data format 7: {error}");
+        return Err(ControlError::new(ErrorKind::Unimplemented, text));
+    }
+    Ok(())
+}
+
+async fn apply(
+    manager: &Manager,
+    mut step: impl FnMut(&State) -> Result<Vec<Change>, HistoryError>,
+) -> Result<(), ControlError> {
+    // `edit::step` gives all errors one kind, but clients need to recognise a lost lease.
+    let mut failure = None;
+    let changes = |state: &State| step(state).map_err(|error| failure.insert(error).to_string());
+    let result = edit::step(manager.store(), changes).await;
+    failure.map_or(result, |error| Err(error.into()))
+}
