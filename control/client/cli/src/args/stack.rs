@@ -12,6 +12,17 @@ pub enum StackCommand {
     /// Deploy a new stack or update an existing stack
     #[command(visible_alias = "up")]
     Deploy(StackDeploy),
+    /// List a stack's revisions, show one, or compare two
+    History {
+        /// Stack name
+        stack: String,
+        /// One revision to show, or two to compare
+        #[arg(value_name = "REVISION", num_args = 0..=2, action = ArgAction::Set)]
+        revisions: Vec<u64>,
+        /// Format output using a custom template ('json', or a Go template)
+        #[arg(long)]
+        format: Option<String>,
+    },
     /// Fetch the logs of the stack's services, in the order of time
     Logs {
         /// Stack name

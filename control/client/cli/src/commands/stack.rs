@@ -61,6 +61,9 @@ pub(crate) async fn run(client: &Client, command: StackCommand) -> CliResult<()>
         StackCommand::Logs { stack, services, lines, until } => {
             logs::run(client, &stack, &services, lines, until.as_deref()).await
         }
+        StackCommand::History { stack, revisions, format } => {
+            history::run(client, &stack, &revisions, format.as_deref()).await
+        }
         StackCommand::Ls { format } => ls(client, format.as_deref()).await,
         StackCommand::Ps { stack, listing } => {
             let tasks = task::find(client, "label", &[label(&stack)?], &listing.filter).await?;

@@ -123,6 +123,10 @@ pub const OWN_COMMANDS: &[OwnCommand] = &[
     OwnCommand { name: "service exec", examples: &["shoal service exec -it shop_web sh"] },
     OwnCommand { name: "service explain", examples: &["shoal service explain shop_web"] },
     OwnCommand { name: "service stats", examples: &["shoal service stats shop_web"] },
+    OwnCommand {
+        name: "stack history",
+        examples: &["shoal stack history shop", "shoal stack history shop 3 5"],
+    },
     OwnCommand { name: "stack logs", examples: &["shoal stack logs --follow --since 10m shop"] },
     OwnCommand {
         name: "status",

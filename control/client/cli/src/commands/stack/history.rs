@@ -1,4 +1,8 @@
 //! Reads a stack's revisions.
+mod command;
+
+pub(super) use command::run;
+
 use crate::{
     client::Client,
     error::{CliError, CliResult},
@@ -37,6 +41,9 @@ pub(super) fn why_unsupported(error: &CliError) -> Option<&str> {
         // Tokens get this for every route that the manager does not know.
         CliError::Daemon { status: 403, message } if message.ends_with("needs the role admin") => {
             Some(EARLIER)
+        }
+        CliError::Daemon { status: 501, message } if message.contains("does not know the call") => {
+            Some("the leader has an earlier version")
         }
         CliError::Daemon { status: 501, message } => Some(message),
         _ => None,
