@@ -36,6 +36,7 @@ const FILES: &[(&str, &str)] = files![
     "plot.js",
     "rates.js",
     "sources.js",
+    "views/history.js",
     "views/nodes.js",
     "views/overview.js",
     "views/routes.js",

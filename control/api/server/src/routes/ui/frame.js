@@ -4,6 +4,7 @@ import { counted } from './format.js';
 import { grouped } from './lists.js';
 import { isTroubled, toneOfFinding, worstFirst } from './model.js';
 import { badge, toned } from './parts.js';
+import { revision } from './views/history.js';
 import { isAboutNodes, nodes } from './views/nodes.js';
 import { overview } from './views/overview.js';
 import { isAboutRoutes, routes } from './views/routes.js';
@@ -22,7 +23,8 @@ export const VIEWS = new Map(Object.entries({
   services: { title: 'Services', draw: services, needs: ['services'], objects: (page) => [...page.services.values()] },
   service: { tab: 'services', draw: service, needs: ['services', 'tasks', 'usage', 'calls'] },
   stacks: { title: 'Stacks', draw: stacks, needs: ['services'] },
-  stack: { tab: 'stacks', draw: stack, needs: ['services'] },
+  stack: { tab: 'stacks', draw: stack, needs: ['services', 'history'] },
+  revision: { tab: 'stacks', draw: revision, needs: ['revision', 'history'] },
   routes: { title: 'Routes', draw: routes, needs: ['routes'], objects: found(isAboutRoutes) },
   volumes: { title: 'Volumes', draw: volumes, needs: ['volumes', 'copies', 'moves', 'standbys', 'backups', 'sizes'], objects: found(isAboutVolumes) },
   schedules: { title: 'Schedules', draw: schedules, needs: ['schedules'], objects: found(isAboutSchedules) },

@@ -11,6 +11,14 @@ const MAX_PAUSE = 20000;
 const SLOW_FACTOR = 4;
 const TIME_LIMIT = 15000;
 
+// These get `STACK[/NUMBER[/FROM]]`.
+const revisions = (name) => `shoal/stacks/${encodeURIComponent(name.split('/')[0] || name)}/revisions`;
+
+function comparison(name) {
+  const [, number, from] = name.split('/').map(Number);
+  return `${revisions(name)}/${number}${from ? `?from=${from}` : ''}`;
+}
+
 // A `path` that is a function gets the chosen service. `digest` gets an answer and its own last result.
 // After a failure the earlier value stays, unless it `isFleeting`: old rates would say that nothing fails.
 const SOURCES = {
@@ -33,6 +41,8 @@ const SOURCES = {
   hosts: { path: 'shoal/all/host', digest: hostLoads },
   paths: { path: 'shoal/all/overlay', pause: LONG_PAUSE },
   tasks: { path: (name) => `tasks?filters=${encodeURIComponent(JSON.stringify({ service: [name] }))}` },
+  history: { path: revisions },
+  revision: { path: comparison, pause: LONG_PAUSE },
   usage: { path: (name) => `shoal/usage/${encodeURIComponent(name)}`, digest: (now, last) => ({ now, before: last?.now }) },
   calls: { path: (name) => `shoal/requests?history=1&service=${encodeURIComponent(name)}`, isFleeting: true },
 };

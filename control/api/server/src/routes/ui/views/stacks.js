@@ -5,6 +5,7 @@ import { grouped, sum } from '../lists.js';
 import { map } from '../map.js';
 import { isTroubled, worstFirst } from '../model.js';
 import { address, badge, card, command, findings, link, note, table } from '../parts.js';
+import { history } from './history.js';
 import { services } from './services.js';
 import { ERRORS, pairTable } from './traffic.js';
 
@@ -44,7 +45,7 @@ export function stacks(page) {
 
 export function stack(page) {
   const isMember = (name) => page.services.get(name)?.stack === page.name;
-  if (![...page.services.keys()].some(isMember)) return note(`There is no stack ${page.name}.`);
+  if (![...page.services.keys()].some(isMember)) return [note(`There is no stack ${page.name}.`), history(page, page.name)];
   const concerns = (name) => isMember(name) && page.matchesService(name);
   // The name is a label's value, which may be anything. Only a plain word is offered to a shell.
   const logs = /^\w[\w.-]*$/.test(page.name) && command(`shoal stack logs --since 10m ${page.name}`);
@@ -54,5 +55,6 @@ export function stack(page) {
     findings(page, (finding) => concerns(finding.Object.replace(/^service /, ''))),
     services(page, concerns),
     pairTable(page, concerns),
+    history(page, page.name),
   ];
 }
