@@ -161,3 +161,39 @@ fn the_status_warns_of_a_writable_host_path_until_a_label_keeps_the_task() {
     );
     assert_eq!(sh(one, "shoal service ps -q db | wc -l"), "1");
 }
+
+#[test]
+fn a_conversion_keeps_the_last_write_and_a_failed_one_changes_nothing() {
+    let cluster = own_swarm(2);
+    let manager = cluster.node(0);
+    let worker = cluster.node(1);
+    sh(worker, "mkdir -m 750 /var/lib/rows; chown 999 /var/lib/rows");
+    sh(
+        manager,
+        "shoal service create -q --name shop_db --update-monitor 100ms --label shoal.standby=1h \
+         --constraint node.role==worker --mount src=logs,dst=/logs \
+         --mount type=bind,src=/var/lib/rows,dst=/d --entrypoint sh shoal-web:1 \
+         -c 'trap \"echo stop >>/d/log; exit\" TERM; echo start >>/d/log; sleep 9999 & wait'",
+    );
+    sh_until(worker, "cat /var/lib/rows/log", "start");
+    sh(
+        worker,
+        "shoal run -d --pull never --name other --network none -v /var/lib/rows:/d shoal-web:1",
+    );
+    sh_fails(manager, "shoal volume convert /var/lib/rows rows", "other writes to /var/lib/rows");
+    sh_until(worker, "xargs </var/lib/rows/log", "start stop start");
+    sh(worker, "shoal rm -f other");
+
+    advised(manager, "standby-incomplete", "service shop_db")
+        .advising("volume convert")
+        .follow("shoal volume convert * *", &[]);
+    sh_until(
+        manager,
+        "shoal service exec shop_db cat /d/log | xargs",
+        "start stop start stop start",
+    );
+    assert_eq!(inside(manager, "db", "stat -c %u:%a /d"), "999:750");
+    assert_eq!(sh(worker, "xargs </var/lib/rows/log"), "start stop start stop");
+    assert!(sh(manager, "shoal volume convert /var/lib/rows shop_db-d").contains("already"));
+    sh_fails(manager, "shoal volume rm -f shop_db-d", "run the command there");
+}

@@ -409,6 +409,45 @@ fn a_removed_service_can_be_created_again_with_the_protection_of_its_volume_and_
 }
 
 #[test]
+fn anonymous_volumes_pass_only_within_a_stack_also_after_their_service_is_removed() {
+    use shoal_model::{Availability, NodeDescription, NodeOverlay, NodeState, NodeStatus, Role};
+    for (stack, is_allowed) in [("shop", true), ("blog", false)] {
+        let mut state = state();
+        let volumes = vec!["anonymous.old.1.a".to_owned()];
+        let node = shoal_model::Node {
+            id: "n1".to_owned(),
+            meta: Meta::default(),
+            name: String::new(),
+            labels: Default::default(),
+            role: Role::Worker,
+            availability: Availability::Active,
+            description: Some(NodeDescription { volumes, ..NodeDescription::default() }),
+            status: NodeStatus {
+                state: NodeState::Ready,
+                message: String::new(),
+                addr: String::new(),
+            },
+            manager_addr: None,
+            overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
+            down_since: None,
+            grace: None,
+            volume_claims: Vec::new(),
+            volume_moves: Vec::new(),
+            attachments: Vec::new(),
+            tls: None,
+        };
+        apply(&mut state, vec![Change::Put(Object::Node(Box::new(node)))]);
+        let heir = creation(&labels(json!({ "shoal.volume.anonymous-of": "old" })));
+        refuses(&state, &heir, "shoal.volume.anonymous-of");
+        put(&mut state, Service { id: "old".to_owned(), ..service(stack, "former", &json!({})) });
+        assert_eq!(verdict(&state, &heir).is_ok(), is_allowed);
+        let removal = shoal_decisions::calls::remove_service(&state, "old").unwrap();
+        apply(&mut state, removal);
+        assert_eq!(verdict(&state, &heir).is_ok(), is_allowed);
+    }
+}
+
+#[test]
 fn stored_credentials_stay_with_their_repository() {
     let (mut state, image) = (state(), |name: &str| container(json!({ "Image": name })));
     let (login, present) =
