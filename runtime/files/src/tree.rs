@@ -79,6 +79,12 @@ impl Tree {
         self.0.values().filter(|entry| !entry.is_directory()).count()
     }
 
+    /// The paths of the files that are neither empty nor placeholders.
+    pub fn filled_files(&self) -> impl Iterator<Item = &String> {
+        let filled = self.0.iter().filter(|(_, entry)| entry.size() > 0);
+        filled.map(|(path, _)| path).filter(|path| !is_placeholder(Path::new(path)))
+    }
+
     /// The size of all files.
     pub fn bytes(&self) -> u64 {
         self.0.values().map(Entry::size).sum()

@@ -1,9 +1,14 @@
 //! Why a stack's bind mounts cannot be deployed.
+use crate::{NotCompared, Objections};
 
 /// Nothing has changed in the cluster when one of these is returned.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants and their fields")]
 pub enum PlanError {
+    #[error("{0}")]
+    Stopped(Objections),
+    #[error("cannot compare {path} with {volume}: {cause}")]
+    NotCompared { path: String, volume: String, cause: NotCompared },
     #[error(
         "cannot send {path}: {cause}. Fix that, or put the path on a node and mount it by its \
          absolute path"

@@ -3,6 +3,7 @@
 //! The scheduler cannot do that, because `depends_on` creates the services one after the other.
 use crate::{
     NodeId, PlanError, Replicas, Service,
+    objection::listed,
     sites::Site,
     storage::{Bind, Facts},
     survey::Nodes,
@@ -42,6 +43,7 @@ impl<'a> Facts<'a> {
             if group.services.len() < 2
                 && group.sites.is_empty()
                 && !group.has_seeded_volume
+                && !group.volumes.iter().any(|volume| self.is_adopted(volume))
                 && self.bound_directories(&group).is_empty()
             {
                 continue;
@@ -129,7 +131,7 @@ impl<'a> Facts<'a> {
         let survey = self.survey;
         let mut candidates = survey.suitable(group.services.iter().copied());
         if candidates.is_empty() && !group.sites.is_empty() {
-            let services = Vec::from_iter(group.services.iter().copied()).join(", ");
+            let services = listed(&group.services);
             return Err(PlanError::NoSuitableNode { services });
         }
         let allowed = survey.hostnames(&candidates);
@@ -172,7 +174,7 @@ impl<'a> Facts<'a> {
         };
         match candidates.iter().min_by_key(rank) {
             None if !group.sites.is_empty() => Err(PlanError::NoCommonNode {
-                services: Vec::from_iter(group.services.iter().copied()).join(", "),
+                services: listed(&group.services),
                 places: places.join("; "),
             }),
             node => Ok(node.cloned()),
@@ -215,9 +217,7 @@ pub(crate) fn local_volume(mount: &docker::Mount) -> Option<&str> {
             driver.name.as_deref().is_none_or(|name| ["", "local"].contains(&name))
                 && driver.options.as_ref().is_none_or(|options| options.is_empty())
         });
-    let label = options.and_then(|options| options.labels.as_ref()?.get(DISPOSABLE));
-    let is_local =
-        mount.typ == Some(MountType::VOLUME) && is_plain && !label.is_some_and(|it| is_true(it));
+    let is_local = mount.typ == Some(MountType::VOLUME) && is_plain && !is_disposable(mount);
     mount.source.as_deref().filter(|name| is_local && !name.is_empty() && !name.contains("{{"))
 }
 
@@ -226,4 +226,13 @@ pub(crate) fn bound_directory(mount: &docker::Mount) -> Option<&str> {
     let options = mount.volume_options.as_ref()?.driver_config.as_ref()?.options.as_ref()?;
     let is_bind = options.get("o")?.split(',').any(|option| ["bind", "rbind"].contains(&option));
     options.get("device").map(String::as_str).filter(|device| is_bind && device.starts_with('/'))
+}
+
+/// Whether a volume is labelled as disposable, or lives in memory.
+pub(crate) fn is_disposable(mount: &docker::Mount) -> bool {
+    let Some(options) = &mount.volume_options else { return false };
+    let label = options.labels.as_ref().and_then(|labels| labels.get(DISPOSABLE));
+    let kind =
+        options.driver_config.as_ref().and_then(|driver| driver.options.as_ref()?.get("type"));
+    label.is_some_and(|value| is_true(value)) || kind.is_some_and(|kind| kind == "tmpfs")
 }

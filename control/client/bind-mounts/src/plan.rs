@@ -1,14 +1,20 @@
 //! Turns the decisions into mounts, labels, requests and messages.
+mod files;
 mod host;
 mod other_volumes;
 mod project;
 
+pub(crate) use project::project_volume;
+
 use crate::{
-    KeepPath, NodeId, PathMap, PlanError, Project, Service, Stack, Survey,
+    KeepPath, NodeId, Objection, Objections, PathMap, PlanError, Project, Service, Stack, Survey,
     groups::Homes,
+    objection::listed,
+    rollback, rules,
     sites::Site,
     storage::{Bind, Facts, Storage},
 };
+use shoal_files::Settlement;
 use shoal_labels::{ANONYMOUS, BIND_PATHS, FIRST_NODE};
 use shoal_model::{
     binds::{FilesImage, bind_source, seed_of},
@@ -32,6 +38,8 @@ pub struct Plan {
     pub mounts: Vec<PlannedMount>,
     /// The pruned services whose tasks must have stopped before any service starts on their data.
     pub stop_first: BTreeSet<String>,
+    /// A plan that has any is not handed out.
+    pub(crate) objections: Vec<Objection>,
 }
 
 /// The data behind one mount.
@@ -67,6 +75,8 @@ pub struct Seed {
     pub nodes: BTreeSet<NodeId>,
     /// Whether the files differ from the deployed ones.
     pub has_changed: bool,
+    /// What the nodes must be told about the files that this checkout lacks.
+    pub settlement: Settlement,
 }
 
 /// A line for the user.
@@ -100,20 +110,43 @@ struct Planner<'a> {
     seeds: HashMap<&'a str, &'a str>,
     /// By service.
     sites: HashMap<&'a str, PathMap<&'a Site<'a>>>,
-    homes: Homes<'a>,
+    homes: &'a Homes<'a>,
+    /// Writable project paths that may only hold configuration.
+    maybe_read_only: BTreeSet<String>,
     plan: Plan,
 }
 
 /// Plans the deployment of a stack's data.
 pub fn plan(stack: &Stack, survey: &Survey, project: &mut dyn Project) -> Result<Plan, PlanError> {
     let facts = Facts::of(stack, survey);
-    if survey.nodes.is_empty() || survey.nodes.values().any(|node| node.is_outdated) {
-        return for_outdated_nodes(&facts);
+    let mut homes = Homes::new();
+    let mut plan = if stack.is_rollback {
+        rollback::plan(&facts)
+    } else if survey.nodes.is_empty() || survey.nodes.values().any(|node| node.is_outdated) {
+        for_outdated_nodes(&facts)?
+    } else {
+        for_files(&facts, project, &mut homes)?
+    };
+    rules::check(&facts, project, &homes, &mut plan);
+    if plan.objections.is_empty() {
+        return Ok(plan);
     }
+    let mut all = plan.objections;
+    let mut seen = BTreeSet::new();
+    all.retain(|objection| seen.insert(objection.danger.clone()));
+    all.sort_by_key(|objection| objection.rule);
+    Err(PlanError::Stopped(Objections { command: stack.command.clone(), all }))
+}
+
+fn for_files<'a>(
+    facts: &Facts<'a>,
+    project: &mut dyn Project,
+    homes: &mut Homes<'a>,
+) -> Result<Plan, PlanError> {
     let binds = facts.binds(project)?;
     let sites = facts.sites(&binds)?;
-    let homes = facts.homes(&binds, &sites)?;
-    let mut planner = Planner::new(&facts, project, &binds, &sites, homes);
+    *homes = facts.homes(&binds, &sites)?;
+    let mut planner = Planner::new(facts, project, &binds, &sites, homes);
     planner.keep_paths(&sites);
     for bind in &binds {
         let mounts = match &bind.storage {
@@ -121,11 +154,14 @@ pub fn plan(stack: &Stack, survey: &Survey, project: &mut dyn Project) -> Result
             Storage::Volume(_) => planner.volume_mounts(bind)?,
             Storage::Sent(packed) => vec![planner.image_mount(bind, packed)],
         };
+        if !matches!(bind.storage, Storage::Sent(_)) {
+            planner.check_formerly_sent(bind);
+        }
         planner.warn_of_silent_nodes(bind);
         let target = bind.mount.target.clone().unwrap_or_default();
         planner.change(bind.service).mounts.insert(target, mounts);
     }
-    for service in &stack.services {
+    for service in &facts.stack.services {
         planner.label_paths(service);
         planner.label_first_node(service);
         planner.anonymous_volumes(service);
@@ -133,6 +169,8 @@ pub fn plan(stack: &Stack, survey: &Survey, project: &mut dyn Project) -> Result
         planner.warn_of_missing_directories(service);
         planner.warn_of_separate_volumes(service);
     }
+    planner.check_seeds()?;
+    planner.suggest_read_only();
     Ok(planner.plan)
 }
 
@@ -173,7 +211,7 @@ impl<'a> Planner<'a> {
         project: &'a mut dyn Project,
         binds: &'a [Bind<'a>],
         sites: &'a [Site<'a>],
-        homes: Homes<'a>,
+        homes: &'a Homes<'a>,
     ) -> Planner<'a> {
         let mut by_service: HashMap<&str, PathMap<&Site<'_>>> = HashMap::new();
         for site in sites {
@@ -193,6 +231,7 @@ impl<'a> Planner<'a> {
                 .collect(),
             sites: by_service,
             homes,
+            maybe_read_only: BTreeSet::new(),
             plan: Plan::default(),
         }
     }
@@ -210,6 +249,16 @@ impl<'a> Planner<'a> {
         let target = bind.mount.target.as_deref().unwrap_or_default();
         let text = format!("{}: {source} at {target}: {text}", bind.service.name);
         self.plan.notes.push(Note { weight, text });
+    }
+
+    fn suggest_read_only(&mut self) {
+        if !self.maybe_read_only.is_empty() {
+            let paths = listed(&self.maybe_read_only);
+            let text = format!(
+                "Paths that tasks only read need :ro to reach other nodes and to roll back. Check {paths}"
+            );
+            self.plan.notes.push(Note { weight: Weight::Action, text });
+        }
     }
 
     /// A node that has not responded may have the project, or data for this path.
@@ -242,7 +291,8 @@ impl<'a> Planner<'a> {
         let replaced = self.change(service).mounts.values().flatten().cloned().collect::<Vec<_>>();
         let mut volumes =
             service.mounts().iter().chain(&replaced).filter_map(crate::groups::local_volume);
-        let has_new = volumes.any(|name| self.facts.volume_nodes(name).len() != 1);
+        let has_new = volumes
+            .any(|name| self.facts.volume_nodes(name).len() != 1 || self.facts.is_adopted(name));
         let node = if has_new { Some(home.0) } else { service.deployed_label(FIRST_NODE).cloned() };
         self.change(service).labels.extend(node.map(|node| (FIRST_NODE, node)));
     }

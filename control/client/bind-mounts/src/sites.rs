@@ -79,9 +79,10 @@ impl<'a> Facts<'a> {
 
     fn is_kept(&self, root: &str, users: &[&Bind<'_>]) -> bool {
         let suitable = self.survey.suitable(users.iter().map(|bind| bind.service.name.as_str()));
-        // A deployer's token sees no host, and the manager will reject the mount.
-        let is_hidden = self.survey.nodes.values().all(|node| node.paths.is_empty());
-        if is_hidden || self.is_shared(root, &suitable) {
+        if self.survey.hides_hosts() {
+            return self.claims.all.has(root);
+        }
+        if self.is_shared(root, &suitable) {
             return false;
         }
         let is_single = |bind: &&Bind<'_>| bind.service.replicas == Replicas::Single;
@@ -175,6 +176,9 @@ impl<'a> Facts<'a> {
     }
 
     fn data_nodes(&self, root: &str, users: &[&Bind<'_>]) -> Result<Option<Nodes>, PlanError> {
+        if let Some(node) = self.adopted_node(root) {
+            return Ok(Some(Nodes::from([node.clone()])));
+        }
         let present = self.present_nodes(root, users)?;
         if !present.is_empty() {
             return Ok(Some(present));

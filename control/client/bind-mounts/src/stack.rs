@@ -1,16 +1,17 @@
 //! What a stack's files ask for, and what the client's machine has.
-use crate::{Consents, NodeId, Survey, SurveyRequest, groups::bound_directory};
+use crate::{
+    Consents, NodeId, Survey, SurveyRequest,
+    groups::bound_directory,
+    past::{records_of, sent_files, spelled},
+};
 use shoal_common::clean_path;
-use shoal_files::{FileIdentity, PathKind};
+use shoal_files::FileIdentity;
 use shoal_labels::{BINDS, STANDBY, word};
 use shoal_model::{
-    binds::{FilesImage, bind_source, mounts_of},
+    binds::{bind_source, mounts_of},
     docker,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    error::Error,
-};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A stack as its files describe it.
 #[derive(Default, Debug)]
@@ -148,27 +149,6 @@ pub struct Deployed {
     pub stamp: Option<String>,
 }
 
-/// The files on the client's machine.
-pub trait Project {
-    /// What is at a path.
-    fn kind(&self, path: &str) -> PathKind;
-
-    /// Reads a path for sending; a missing one is an empty directory. No link may lead out of
-    /// `boundary`.
-    fn pack(&mut self, path: &str, boundary: &str) -> Result<Packed, Box<dyn Error>>;
-}
-
-/// Files that are ready to be sent.
-#[derive(Clone, Debug)]
-pub struct Packed {
-    /// Their image.
-    pub image: FilesImage,
-    /// Their number and size, in words.
-    pub amount: String,
-    /// Whether the cluster lacks them.
-    pub is_new: bool,
-}
-
 impl Stack {
     /// What the manager has to find out for [`plan`](crate::plan).
     pub fn survey_request(&self) -> SurveyRequest {
@@ -180,11 +160,48 @@ impl Stack {
                 .paths
                 .extend(service.mounts().iter().filter_map(bound_directory).map(str::to_owned));
             request.services.insert(service.name.clone(), service.template.clone());
+            request.wants_engines |= self.has_new_mounts(service);
         }
+        let wanted = self.services.iter().map(|service| (&service.name, service.mounts()));
+        let deployed =
+            self.services.iter().map(|service| (&service.name, service.deployed_mounts()));
+        let orphaned =
+            self.orphans.iter().map(|orphan| (&orphan.name, &orphan.deployed.mounts[..]));
+        for (service, mounts) in wanted.chain(deployed).chain(orphaned) {
+            records_of(&self.name, service, mounts)
+                .for_each(|(record, _)| request.add(&record.data));
+        }
+        request.project.clone_from(&self.project);
+        request.volumes.extend(self.volumes.values().map(|volume| self.compose_volume(volume)));
+        request
+            .paths
+            .extend(self.adoption.iter().flat_map(|adoption| adoption.paths.values().cloned()));
+        request.wants_engines |= self.adoption.is_some() || !self.consents.leave_data.is_empty();
         if !request.paths.is_empty() {
             request.paths.insert(self.directory.clone());
         }
         request
+    }
+
+    /// Whether the service may come to write or leave any data. In doubt, it does.
+    fn has_new_mounts(&self, service: &Service) -> bool {
+        let Some(deployed) = &service.deployed else { return true };
+        let before = by_target(&deployed.mounts);
+        let is_unchanged = |mount: &docker::Mount| {
+            before.get(target_of(mount)).is_some_and(|old| {
+                let is_sent = sent_files(old).is_some() && bind_source(mount).is_some();
+                (old.read_only == Some(true)) == (mount.read_only == Some(true))
+                    && (old.source == mount.source || is_sent)
+            })
+        };
+        let is_scaled =
+            deployed.is_stopped != service.is_stopped || deployed.replicas != service.replicas;
+        is_scaled || !service.mounts().iter().all(is_unchanged)
+    }
+
+    /// The name that Compose gives a volume by default.
+    pub(crate) fn compose_volume(&self, volume: &Volume) -> String {
+        format!("{}_{}", self.project, volume.key)
     }
 
     /// The node on which the client reads the project.
@@ -205,8 +222,7 @@ impl Stack {
 
     /// A path as a Compose file would have it.
     pub(crate) fn shown(&self, path: &str) -> String {
-        let path = relative(path, &self.directory);
-        if matches!(path.split('/').next(), Some("." | "..")) { path } else { format!("./{path}") }
+        spelled(&relative(path, &self.directory))
     }
 }
 

@@ -4,14 +4,16 @@
 use crate::{
     NodeId, Packed, PathMap, PlanError, Project, Replicas, Service, Stack, Survey,
     claims::Claims,
+    consents::Allowed,
+    past::{Past, sent_files, software},
     stack::{by_target, joined, relative, target_of},
     survey::Nodes,
 };
 use shoal_common::clean_path;
 use shoal_files::PathKind;
 use shoal_model::{
-    binds::{bind_source, is_system_path, is_within, seed_of},
-    data::project_files,
+    binds::{FilesImage, bind_source, is_system_path, is_within, seed_of},
+    data::{DataId, project_files},
     docker::{self, MountType},
 };
 use std::{
@@ -72,6 +74,10 @@ pub(crate) struct Facts<'a> {
     pub(crate) project_node: Option<NodeId>,
     /// The project paths that already have a volume.
     pub(crate) volume_roots: PathMap<String>,
+    pub(crate) past: Past<'a>,
+    pub(crate) allowed: Allowed,
+    /// The host paths and volumes of the Compose project that is taken over.
+    adopted: PathMap<&'a NodeId>,
     pub(crate) claims: Claims<'a>,
     pub(crate) services: HashMap<&'a str, &'a Service>,
 }
@@ -82,13 +88,34 @@ impl<'a> Facts<'a> {
         let seeded = deployed.filter(|mount| seed_of(mount).is_some()).flat_map(|it| &it.source);
         let claimed = survey.claims.iter().filter(|it| it.node.is_none()).map(|claim| &claim.name);
         let volumes = survey.copies.keys().chain(claimed).chain(seeded);
-        let paths = volumes.filter_map(|name| project_files::path(&stack.name, name));
-        let roots = BTreeSet::from_iter(paths.map(|path| joined(&stack.directory, &path)));
+        let past = Past::of(stack, survey);
+        let allowed = Allowed::of(stack);
+        let recent = past.mounts.iter().filter(|former| former.age <= 1);
+        let recent = BTreeSet::from_iter(recent.map(|former| former.record.data.as_str()));
+        let mut roots = BTreeSet::new();
+        for volume in volumes {
+            let Some(path) = project_files::path(&stack.name, volume) else { continue };
+            let root = joined(&stack.directory, &path);
+            let is_replaced =
+                past.host_path(&stack.shown(&root)).is_some() && !recent.contains(&**volume);
+            if !is_replaced && !allowed.leave.covers(volume) {
+                roots.insert(root);
+            }
+        }
+        let mut adopted = PathMap::default();
+        if let Some(adoption) = &stack.adoption {
+            for name in adoption.paths.values().chain(&adoption.volumes) {
+                adopted.insert(name, &adoption.node);
+            }
+        }
         Facts {
             stack,
             survey,
             project_node: stack.node(survey),
             volume_roots: roots.into_iter().map(|root| (root.clone(), root)).collect(),
+            past,
+            allowed,
+            adopted,
             claims: Claims::of(stack, survey),
             services: stack.services.iter().map(|service| (&*service.name, service)).collect(),
         }
@@ -96,6 +123,9 @@ impl<'a> Facts<'a> {
 
     /// The nodes with the current copy of a volume, or with any copy if none is claimed.
     pub(crate) fn volume_nodes(&self, volume: &str) -> Nodes {
+        if let Some(node) = self.adopted_node(volume) {
+            return Nodes::from([node.clone()]);
+        }
         if self.claims.distinct.has(volume) {
             return self
                 .claims
@@ -105,6 +135,33 @@ impl<'a> Facts<'a> {
                 .collect();
         }
         self.survey.copies.get(volume).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn adopted_node(&self, data: &str) -> Option<&'a NodeId> {
+        self.adopted.containing(data).next().copied()
+    }
+
+    pub(crate) fn is_adopted(&self, data: &str) -> bool {
+        self.adopted_node(data).is_some()
+    }
+
+    fn adopted_path(&self, bind: &Bind<'_>) -> Option<String> {
+        let paths = &self.stack.adoption.as_ref()?.paths;
+        paths.get(&bind.source).or(paths.get(bind.mount.source.as_ref()?)).cloned()
+    }
+
+    /// The read-only files that this mount has now, unless the user wants them deleted.
+    pub(crate) fn sent_before(&self, bind: &Bind<'_>) -> Option<FilesImage> {
+        if self.allowed.deletes(&bind.source) {
+            return None;
+        }
+        if bind.service.deployed.is_some() {
+            return sent_files(bind.deployed?);
+        }
+        self.past
+            .sent
+            .get(&(software(&self.stack.name, &bind.service.image), bind.target()))
+            .cloned()
     }
 
     pub(crate) fn volume_name(&self, root: &str) -> String {
@@ -232,7 +289,22 @@ impl<'a> Facts<'a> {
         // On a node, a path that is gone means that the project was moved with its data.
         let is_gone =
             self.survey.is_missing_everywhere(&path) && (self.project_node.is_some() || !is_kept);
-        (is_same && !is_gone).then_some(path)
+        let is_left = path != bind.source && self.allowed.leave.covers(&path);
+        (is_same && !is_gone && !is_left).then_some(path)
+    }
+
+    /// The host path that a revision has for this project path, under any service's name.
+    fn recorded_path(&self, bind: &Bind<'_>, project: &dyn Project) -> Option<String> {
+        let path = self.past.host_path(&self.stack.shown(&bind.source))?;
+        let claimed = self.claims.distinct.containing(path).filter_map(|claim| claim.node.clone());
+        let content = self.content(&DataId::parse(path), &claimed.collect());
+        let is_in_use = self.past.in_use.contains(path) && !self.survey.is_missing_everywhere(path);
+        // After `stack rm`, the user may have copied the data into another directory of a node.
+        let is_copied = || {
+            self.project_node.is_some() && content.may_be_copied_to(&project.report(&bind.source))
+        };
+        let stays = is_in_use || content.may_exist() && !is_copied();
+        (stays && !self.allowed.leave.covers(path)).then(|| path.to_owned())
     }
 
     /// The host path that an earlier service of this stack has left its data in.
@@ -241,7 +313,9 @@ impl<'a> Facts<'a> {
         let ending = if own == "." { root.rsplit('/').next()? } else { &own };
         let claim = self.claims.by_ending.get(ending)?.iter().find(|claim| {
             let kind = claim.node.as_ref().and_then(|node| self.survey.kind(node, &claim.name));
-            self.corresponds(&claim.name, root) && kind.is_none_or(PathKind::has_content)
+            !self.allowed.leave.covers(&claim.name)
+                && self.corresponds(&claim.name, root)
+                && kind.is_none_or(PathKind::has_content)
         })?;
         Some(claim.name.clone())
     }
@@ -253,9 +327,13 @@ impl<'a> Facts<'a> {
         users: &[&mut Bind<'_>],
         project: &dyn Project,
     ) -> Result<Option<String>, PlanError> {
-        let deployed = users.iter().find_map(|bind| {
-            Some(joined(&self.deployed_path(bind)?, &relative(root, &bind.source)))
-        });
+        let root_of = |bind: &Bind<'_>, path: String| joined(&path, &relative(root, &bind.source));
+        if let Some(path) =
+            users.iter().find_map(|bind| Some(root_of(bind, self.adopted_path(bind)?)))
+        {
+            return Ok(Some(path));
+        }
+        let deployed = users.iter().find_map(|bind| Some(root_of(bind, self.deployed_path(bind)?)));
         let volume = self.volume_roots.overlapping(root).next();
         let is_seeded = users.iter().any(|bind| bind.deployed.and_then(seed_of).is_some());
         match (deployed, volume) {
@@ -266,6 +344,11 @@ impl<'a> Facts<'a> {
             (Some(path), _) => return Ok(Some(path)),
             (None, Some(_)) => return Ok(None),
             (None, None) => {}
+        }
+        if let Some(path) =
+            users.iter().find_map(|bind| Some(root_of(bind, self.recorded_path(bind, project)?)))
+        {
+            return Ok(Some(path));
         }
         let suitable = self.survey.suitable(users.iter().map(|bind| bind.service.name.as_str()));
         let is_held = !self.survey.holders(root).is_disjoint(&suitable);
@@ -314,11 +397,23 @@ impl<'a> Facts<'a> {
         let source = &bind.source;
         let local = project.kind(source);
         let was_writable = bind.deployed.is_some_and(|mount| mount.read_only != Some(true));
-        let has_become_read_only =
-            was_writable && self.project_node.is_some() && local.has_content();
+        let has_become_read_only = was_writable
+            && self.project_node.is_some()
+            && local.has_content()
+            && bind.deployed_source().as_ref() == Some(source);
         // Programs on the hosts may update a path that is already mounted from there.
         if let Some(path) = self.deployed_path(bind).filter(|_| !has_become_read_only) {
             return Ok(Storage::Host(path));
+        }
+        if !local.has_content() {
+            if self.sent_before(bind).is_some() {
+                return self.pack(source, project).map(Storage::Sent);
+            }
+            if let Some(path) =
+                self.adopted_path(bind).or_else(|| self.recorded_path(bind, project))
+            {
+                return Ok(Storage::Host(path));
+            }
         }
         // The task runs beside the project anyway, as a media server does beside its library. So it
         // can use in place what is still to be filled, or cannot be sent.

@@ -1,7 +1,15 @@
 //! What a client and a manager tell each other about a stack's data.
+mod history;
+
+use crate::{PathMap, objection::listed};
 use serde::{Deserialize, Serialize};
 use shoal_files::{PathKind, PathReport};
-use shoal_model::docker;
+use shoal_model::{
+    data::{AnonymousOwner, Conversion, DataId},
+    docker,
+    engines::EngineReport,
+    stacks::MountRecord,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use shoal_model::data::NodeId;
@@ -18,6 +26,25 @@ pub struct SurveyRequest {
     pub paths: BTreeSet<String>,
     /// The placement and the mounts of each service, by its full name.
     pub services: BTreeMap<String, docker::TaskSpec>,
+    /// The name that Compose gives the project.
+    pub project: String,
+    /// The volumes that the stack mounts, has mounted, or may have had under Compose.
+    pub volumes: BTreeSet<String>,
+    /// Whether nodes should describe their containers and the content of these volumes. That is
+    /// needless while no service or mount is new.
+    pub wants_engines: bool,
+}
+
+impl SurveyRequest {
+    pub(crate) fn add(&mut self, data: &DataId) {
+        let names = if data.host_path().is_some() { &mut self.paths } else { &mut self.volumes };
+        names.insert(data.to_string());
+    }
+
+    /// Its paths and volumes.
+    pub fn data(&self) -> PathMap<()> {
+        self.paths.iter().chain(&self.volumes).map(|name| (name, ())).collect()
+    }
 }
 
 /// What the cluster has.
@@ -36,6 +63,60 @@ pub struct Survey {
     pub copies: BTreeMap<String, BTreeSet<NodeId>>,
     /// The images with the stack's project files that the manager has, the current ones first.
     pub files: Vec<String>,
+    /// The mounts of the stack's revisions, newest first, and the last mounts of the project's other stacks.
+    pub earlier: Vec<PastMount>,
+    /// The finished conversions of any of this data.
+    pub conversions: Vec<Conversion>,
+    /// The kept anonymous volumes of these stacks, newest first.
+    pub owners: Vec<Owner>,
+    /// The services of other stacks that write any of this data.
+    pub neighbours: Vec<Neighbour>,
+    /// Where the stack's services run that the request does not name.
+    pub orphan_nodes: BTreeMap<String, BTreeSet<NodeId>>,
+    /// The stack's services that have no task, and will get none.
+    pub idle: BTreeSet<String>,
+}
+
+/// A mount of a revision.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PastMount {
+    /// The revision's stack.
+    pub stack: String,
+    /// Whether that stack still has services.
+    pub is_running: bool,
+    /// 1 for its last revision, 2 for the one before, and so on.
+    pub age: u32,
+    /// The mount.
+    pub record: MountRecord,
+}
+
+/// One service's kept anonymous volumes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Owner {
+    /// What they are named after.
+    pub id: AnonymousOwner,
+    /// The service's stack.
+    pub stack: String,
+    /// Its full name.
+    pub service: String,
+    /// Whether it was removed.
+    pub is_removed: bool,
+    /// The volumes that nodes have.
+    pub volumes: BTreeSet<DataId>,
+}
+
+/// A writable mount in another stack.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Neighbour {
+    /// That stack.
+    pub stack: String,
+    /// Whether it was deployed from a project with the same name.
+    pub is_same_project: bool,
+    /// The mount, with the nodes of its tasks.
+    pub record: MountRecord,
 }
 
 /// One node.
@@ -54,6 +135,10 @@ pub struct NodeSurvey {
     pub tasks: usize,
     /// Lacks the paths for which it has not responded. Empty for a deployer's token.
     pub paths: BTreeMap<String, PathReport>,
+    /// `None` if it was not asked, has not responded, or has Shoal 0.5.
+    pub engines: Option<EngineReport>,
+    /// The requested volumes that it has described.
+    pub volumes: BTreeMap<String, PathReport>,
 }
 
 /// One service.
@@ -115,6 +200,15 @@ impl Survey {
             .collect()
     }
 
+    /// A deployer's token sees no host, and may create nothing there.
+    pub(crate) fn hides_hosts(&self) -> bool {
+        self.nodes.values().all(|node| node.paths.is_empty())
+    }
+
+    pub(crate) fn engines(&self) -> impl Iterator<Item = (&NodeId, &EngineReport)> {
+        self.nodes.iter().filter_map(|(id, node)| Some((id, node.engines.as_ref()?)))
+    }
+
     pub(crate) fn silent_nodes(&self) -> Nodes {
         self.nodes.iter().filter(|(_, node)| node.is_silent).map(|(id, _)| id.clone()).collect()
     }
@@ -142,6 +236,6 @@ impl Survey {
         let known = nodes.into_iter().filter_map(|id| self.nodes.get(id));
         let mut names = Vec::from_iter(known.map(|node| node.hostname.as_str()));
         names.sort_unstable();
-        names.join(", ")
+        listed(names)
     }
 }

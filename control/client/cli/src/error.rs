@@ -33,6 +33,12 @@ pub(crate) enum CliError {
 
 pub(crate) type CliResult<T> = Result<T, CliError>;
 
+impl From<shoal_stack_plan::PlanError> for CliError {
+    fn from(error: shoal_stack_plan::PlanError) -> CliError {
+        CliError::usage(error.to_string())
+    }
+}
+
 impl CliError {
     pub(crate) fn io(action: impl Into<String>, reason: impl std::fmt::Display) -> CliError {
         CliError::Io { action: action.into(), reason: reason.to_string() }

@@ -142,6 +142,9 @@ pub(crate) const ROUTES: &[Route] = &[
     route("POST /images/load", Deployers, Nothing, AsItIs),
     route("POST /shoal/layers/missing", Deployers, Nothing, All),
     route("POST /shoal/binds/survey", Deployers, Nothing, AsItIs),
+    route("POST /shoal/binds/image-preview", Deployers, Nothing, AsItIs),
+    route("POST /shoal/binds/path-preview", Deployers, Nothing, AsItIs),
+    route("POST /shoal/binds/seed-settle", Deployers, Nothing, AsItIs),
     route("POST /shoal/binds/seed-preview", Deployers, Nothing, AsItIs),
     route("POST /shoal/image-copies/{*}", Deployers, Image, All),
     route("GET /shoal/image-ports/{*}", Deployers, RunnableImage, AsItIs),
@@ -190,9 +193,11 @@ const LOGGED_READS: [&str; 9] = [
 ];
 
 /// These change nothing that matters, and come often.
-const UNLOGGED_POSTS: [&str; 9] = [
+const UNLOGGED_POSTS: [&str; 11] = [
     "POST /shoal/stacks/{}/renew",
     "POST /shoal/binds/survey",
+    "POST /shoal/binds/image-preview",
+    "POST /shoal/binds/path-preview",
     "POST /shoal/binds/seed-preview",
     "POST /shoal/layers/missing",
     "POST /containers/{}/wait",

@@ -1,4 +1,5 @@
 //! What `stack deploy` asks of a manager for its bind mounts. Not part of Docker's API.
+mod files;
 mod node;
 mod survey;
 
@@ -7,16 +8,9 @@ use crate::{
     cluster::Cluster,
     context::ApiContext,
     error::{Answer, ApiError},
-    limits::{Limits, forbidden},
-    params::{self, Params},
+    params,
 };
-use axum::{
-    Extension, Router,
-    body::Body,
-    extract::State,
-    http::{StatusCode, header::CONTENT_TYPE},
-    response::IntoResponse as _,
-};
+use axum::{Extension, Router, body::Body, extract::State, http::StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use shoal_bind_mounts::{KeepPath, NodeId};
@@ -27,15 +21,18 @@ use tokio::time::{Instant, sleep};
 
 /// The time for a node to look at its paths or to record one.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time for a node to read the files that a deployment changes.
-const PREVIEW_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) fn routes() -> Router<ApiContext> {
     Router::new()
         .route("/shoal/binds/survey", post(survey::survey))
         .route("/shoal/binds/keep", post(keep))
-        .route("/shoal/binds/seed-preview", post(seed_preview))
+        .route("/shoal/binds/seed-preview", post(files::seed_preview))
+        .route("/shoal/binds/seed-settle", post(files::seed_settle))
+        .route("/shoal/binds/path-preview", post(files::path_preview))
+        .route("/shoal/binds/image-preview", post(files::image_preview))
+        .route(node::SEED_SETTLE, post(node::seed_settle))
+        .route(node::PATH_PREVIEW, post(node::path_preview))
         .route(node::REPORT, post(node::report))
         .route(node::KEEP, post(node::keep))
         .route(node::SEED_PREVIEW, post(node::seed_preview))
@@ -91,26 +88,4 @@ async fn record(ctx: &ApiContext, cluster: &Cluster, request: &KeepPath) -> Resu
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
-}
-
-/// Asks the node that has a volume what a list of project files would change there.
-async fn seed_preview(
-    State(ctx): State<ApiContext>,
-    cluster: Extension<Cluster>,
-    limits: Limits,
-    params: Params,
-    body: Body,
-) -> Answer {
-    let volume = params.get("volume").unwrap_or_default();
-    shoal_volumes::check_name(volume)?;
-    if let Some(permit) = &limits.0 {
-        let verdict =
-            ctx.read(|state| shoal_roles::Scope::new(state, permit).check_volume(volume))?;
-        verdict.map_err(|why| forbidden(permit, why))?;
-    }
-    let node = find_node(&ctx, params.get("node").unwrap_or_default())?;
-    let path = format!("{}?volume={volume}", node::SEED_PREVIEW);
-    let summary =
-        cluster.post_at(&node, &path, params::bytes(body).await?, PREVIEW_TIMEOUT).await?;
-    Ok(([(CONTENT_TYPE, "application/json")], summary).into_response())
 }

@@ -1,8 +1,8 @@
 //! Mounts that stay paths of a host.
 use super::{Planner, Weight};
 use crate::{
-    KeepPath, NodeId, PathMap, PlanError, Replicas, Service, sites::Site, storage::Bind,
-    survey::Nodes,
+    KeepPath, NodeId, PathMap, PlanError, Replicas, Service, objection::quoted, sites::Site,
+    storage::Bind, survey::Nodes,
 };
 use shoal_files::PathKind;
 use shoal_labels::{BIND_PATHS, BINDS};
@@ -21,6 +21,9 @@ impl<'a> Planner<'a> {
     /// mounted fails, instead of starting with an empty directory.
     pub(super) fn keep_paths(&mut self, sites: &[Site<'_>]) {
         let survey = self.facts.survey;
+        if survey.hides_hosts() {
+            return;
+        }
         for site in sites {
             let Some(node) = site.services.first().and_then(|it| self.homes.get(it)) else {
                 continue;
@@ -104,18 +107,19 @@ impl<'a> Planner<'a> {
         if !bind.is_of_project {
             text.push_str(&format!(" (the service label {BINDS}=free turns that off)"));
         } else if bind.is_writable() && has_content && !bind.is_deployed() {
-            text.push_str(
-                " (files that tasks only read need :ro to reach other nodes and to roll back)",
-            );
+            self.maybe_read_only.insert(self.facts.stack.shown(&bind.source));
         }
         self.note(Weight::Action, bind, &text);
         let is_local = self.facts.project_node.as_ref() == Some(node) && path == bind.source;
-        if !is_local && (bind.is_of_project || !has_content) {
+        if !is_local && bind.is_of_project {
+            self.check_unsent_edits(bind, path, node);
+        } else if !is_local && !has_content {
             self.warn_of_local_files(bind);
         }
         if path != bind.source && self.facts.project_node.is_some() {
             let text = format!(
-                "the stack keeps its data in {path}; to use this directory, run `shoal stack rm` first"
+                "the stack keeps its data in {path}; to use this directory, add --leave-data {}",
+                quoted(path)
             );
             self.note(Weight::Warning, bind, &text);
         }
@@ -152,7 +156,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn warn_of_local_files(&mut self, bind: &Bind<'_>) {
+    pub(super) fn warn_of_local_files(&mut self, bind: &Bind<'_>) {
         if self.project.kind(&bind.source).has_content() {
             let text = "the files on this machine are NOT sent, because tasks use the path on their \
                         node; edit or copy them there";
@@ -191,6 +195,7 @@ impl<'a> Planner<'a> {
             self.note(Weight::Detail, bind, "on a network file system; tasks run on any node");
         } else if bind.is_writable()
             && !is_system
+            && !survey.hides_hosts()
             && nodes.len() > 1
             && !is_meant_per_node(bind.service)
         {
@@ -220,7 +225,10 @@ impl<'a> Planner<'a> {
             );
             self.note(Weight::Warning, bind, &text);
         }
-        if bind.is_of_project && self.facts.project_node.is_none() || is_nowhere && !is_system {
+        let is_remote = bind.is_of_project && self.facts.project_node.is_none();
+        if is_remote && let Some(node) = survey.holders(path).intersection(&nodes).next() {
+            self.check_unsent_edits(bind, path, node);
+        } else if is_remote || is_nowhere && !is_system {
             self.warn_of_local_files(bind);
         }
         Ok(creates)

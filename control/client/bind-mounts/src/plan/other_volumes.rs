@@ -4,7 +4,7 @@ use crate::{
     Replicas, Service,
     groups::{bound_directory, local_volume},
 };
-use shoal_labels::{ANONYMOUS, word};
+use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, word};
 use shoal_model::docker::MountType;
 
 impl Planner<'_> {
@@ -33,6 +33,8 @@ impl Planner<'_> {
             self.plan.notes.push(Note { weight, text });
         }
         self.change(service).labels.extend(value.map(|value| (ANONYMOUS, value)));
+        let owner = service.labels.get(ANONYMOUS_OF).or(service.deployed_label(ANONYMOUS_OF));
+        self.change(service).labels.extend(owner.map(|owner| (ANONYMOUS_OF, owner.clone())));
     }
 
     /// Neither Docker nor Shoal creates the directory of such a volume.

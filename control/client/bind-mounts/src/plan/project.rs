@@ -5,7 +5,7 @@ use crate::{
     stack::{joined, relative},
     storage::Bind,
 };
-use shoal_files::{PathKind, ROOT};
+use shoal_files::{PathKind, ROOT, Settlement};
 use shoal_labels::SEED;
 use shoal_model::{
     binds::{NO_SEED, is_within, seed_of},
@@ -16,7 +16,10 @@ const STACK_LABEL: &str = "com.docker.stack.namespace";
 
 impl Planner<'_> {
     pub(super) fn image_mount(&mut self, bind: &Bind<'_>, packed: &Packed) -> docker::Mount {
-        if self.project.kind(&bind.source) == PathKind::Missing {
+        let mut image = packed.image.clone();
+        if let Some(deployed) = self.files_to_keep(bind, packed) {
+            image = deployed;
+        } else if self.project.kind(&bind.source) == PathKind::Missing {
             self.note(Weight::Warning, bind, "does not exist, so tasks see an empty directory");
         } else if packed.is_new {
             let text =
@@ -27,7 +30,7 @@ impl Planner<'_> {
         }
         docker::Mount {
             typ: Some(MountType::IMAGE),
-            source: Some(packed.image.to_string()),
+            source: Some(image.to_string()),
             target: bind.mount.target.clone(),
             read_only: Some(true),
             image_options: Some(docker::MountImageOptions { subpath: Some(ROOT.to_owned()) }),
@@ -53,35 +56,17 @@ impl Planner<'_> {
                     continue;
                 }
             }
-            let labels =
-                [(SEED, self.seed(bind, root)?), (STACK_LABEL, self.facts.stack.name.clone())];
-            let options = docker::MountVolumeOptions {
-                // A bind mount hides the image's files.
-                no_copy: Some(true),
-                labels: Some(
-                    labels.into_iter().map(|(name, value)| (name.into(), value)).collect(),
-                ),
-                subpath: Some(subpath),
-                driver_config: None,
-            };
+            let seed = self.seed(bind, root)?;
             mounts.push(docker::Mount {
-                typ: Some(MountType::VOLUME),
-                source: Some(self.facts.volume_name(root)),
                 target: Some(target),
                 read_only: bind.mount.read_only,
-                volume_options: Some(options),
-                ..docker::Mount::default()
+                ..project_volume(
+                    &self.facts.stack.name,
+                    self.facts.volume_name(root),
+                    subpath,
+                    seed,
+                )
             });
-        }
-        let earlier = bind.deployed.filter(|mount| mount.typ != Some(MountType::IMAGE));
-        if let Some(source) = earlier.and_then(|mount| mount.source.as_ref())
-            && mounts.iter().all(|mount| mount.source.as_ref() != Some(source))
-        {
-            self.note(
-                Weight::Warning,
-                bind,
-                &format!("this replaces {source}, whose data is not copied"),
-            );
         }
         if !is_within(&bind.source, &self.facts.stack.directory) {
             let text = "other stacks that mount this directory get their own volume; to share it, \
@@ -109,7 +94,7 @@ impl Planner<'_> {
             None => format!("in the new volume {volume}"),
         };
         let mut seed = deployed.unwrap_or(NO_SEED).to_owned();
-        if self.project.kind(root) == PathKind::Missing {
+        if self.project.kind(root) == PathKind::Missing && !facts.allowed.deletes(root) {
             text.push_str("; nothing is sent");
         } else {
             let packed = facts.pack(root, self.project)?;
@@ -124,12 +109,14 @@ impl Planner<'_> {
                     "; nothing is sent"
                 });
                 let shown = facts.stack.shown(root);
-                let new = Seed { source: root.to_owned(), shown, nodes, has_changed };
+                let settlement = Settlement { seed: packed.image.id, ..Settlement::default() };
+                let new = Seed { source: root.to_owned(), shown, nodes, has_changed, settlement };
                 self.plan.seeds.entry(volume).or_insert(new).has_changed |= has_changed;
             }
         }
         if bind.service.replicas == Replicas::Several {
-            text.push_str("; all replicas run there (files that they only read need :ro)");
+            text.push_str("; all replicas run there");
+            self.maybe_read_only.insert(facts.stack.shown(root));
         }
         self.note(Weight::Action, bind, &text);
         Ok(seed)
@@ -148,5 +135,27 @@ impl Planner<'_> {
                 change their placement constraints";
             self.note(Weight::Warning, bind, text);
         }
+    }
+}
+
+/// A mount of the volume for a project path, without its target.
+pub(crate) fn project_volume(
+    stack: &str,
+    volume: String,
+    subpath: String,
+    seed: String,
+) -> docker::Mount {
+    let options = docker::MountVolumeOptions {
+        // A bind mount hides the image's files.
+        no_copy: Some(true),
+        labels: Some([(SEED.to_owned(), seed), (STACK_LABEL.to_owned(), stack.to_owned())].into()),
+        subpath: Some(subpath),
+        driver_config: None,
+    };
+    docker::Mount {
+        typ: Some(MountType::VOLUME),
+        source: Some(volume),
+        volume_options: Some(options),
+        ..docker::Mount::default()
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Listing, LogLines, SendFrom, TaskListing};
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 /// Commands on stacks.
 #[derive(Subcommand, Clone, Debug)]
@@ -63,6 +63,8 @@ pub enum StackCommand {
         #[arg(default_missing_value = "true", require_equals = true)]
         detach: bool,
     },
+    /// Return a stack to an earlier revision, and keep its data as it is
+    Rollback(StackRollback),
     /// List the services in the stack
     Services {
         /// Stack name
@@ -105,6 +107,29 @@ pub struct StackDeploy {
     /// Which engine has them.
     #[command(flatten)]
     pub from: SendFrom,
+    /// Query the registry to resolve image digest and supported platforms
+    #[arg(long, value_enum, default_value_t = ResolveImage::Always)]
+    pub resolve_image: ResolveImage,
+    /// How the changes are made.
+    #[command(flatten)]
+    pub rollout: StackRollout,
+}
+
+/// `stack rollback`.
+#[derive(Args, Clone, Debug)]
+pub struct StackRollback {
+    /// Stack name
+    pub stack: String,
+    /// A number from "stack history" (default: the last complete revision before the current one)
+    pub revision: Option<u64>,
+    /// How the changes are made.
+    #[command(flatten)]
+    pub rollout: StackRollout,
+}
+
+/// The flags that `stack deploy` and `stack rollback` share.
+#[derive(Args, Clone, Debug)]
+pub struct StackRollout {
     /// Show what would change and which tasks would be replaced, and change nothing
     #[arg(long)]
     pub dry_run: bool,
@@ -121,12 +146,28 @@ pub struct StackDeploy {
     /// Suppress progress output
     #[arg(short, long)]
     pub quiet: bool,
-    /// Query the registry to resolve image digest and supported platforms
-    #[arg(long, value_enum, default_value_t = ResolveImage::Always)]
-    pub resolve_image: ResolveImage,
     /// Send registry authentication details to Swarm agents
     #[arg(long)]
     pub with_registry_auth: bool,
+    /// Leave this volume or path behind, and give its mounts other storage
+    #[arg(long, value_name = "DATA")]
+    pub leave_data: Vec<String>,
+    /// Start on this volume or path although another service or container writes it
+    #[arg(long, value_name = "DATA")]
+    pub share_data: Vec<String>,
+    /// Keep the deployed files below this path that your checkout lacks
+    #[arg(long, value_name = "PATH")]
+    pub keep_files: Vec<String>,
+    /// Delete the deployed files below this path that your checkout lacks
+    #[arg(long, value_name = "PATH")]
+    pub delete_files: Vec<String>,
+}
+
+impl StackRollout {
+    /// `--timeout`, unless it is turned off.
+    pub(crate) fn time_limit(&self) -> Option<Duration> {
+        (self.timeout > 0).then(|| Duration::from_nanos(self.timeout.unsigned_abs()))
+    }
 }
 
 /// When the tags of a stack's images are resolved to digests.

@@ -8,7 +8,7 @@
 mod deploy;
 mod file;
 
-pub(crate) use deploy::{complete, networks, run as deploy, service};
+pub(crate) use deploy::run as deploy;
 
 use super::{
     archive::with_tag,
@@ -26,6 +26,7 @@ use file::Bundle;
 use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
 use serde_json::Value;
+use shoal_stackfile::{Restart, Stack};
 use std::{collections::BTreeMap, io, path::Path};
 
 pub(crate) async fn run(client: &Client, command: BundleCommand) -> CliResult<()> {
@@ -49,7 +50,7 @@ async fn create(client: &Client, create: BundleCreate) -> CliResult<()> {
     if needs.any(|need| need.condition != shoal_stackfile::Condition::Created) {
         eprintln!("Ignoring depends_on: the services of a bundle start together");
     }
-    stack::warn_for_bundle(&stack);
+    warn_for_bundle(&stack);
     let mut ids = BTreeMap::new();
     for spec in stack.services.values_mut() {
         let image = &mut spec["TaskTemplate"]["ContainerSpec"]["Image"];
@@ -83,6 +84,25 @@ async fn create(client: &Client, create: BundleCreate) -> CliResult<()> {
     }
     println!("Wrote bundle to {}", output.display());
     Ok(())
+}
+
+/// Says where a bundle differs from Compose. It is made without a look at the cluster.
+fn warn_for_bundle(stack: &Stack) {
+    for (name, intent) in &stack.intents {
+        let differing = intent.variables.differing().join(", ");
+        if !differing.is_empty() {
+            eprintln!(
+                "Warning: services.{name}: in a bundle, quotes, $ and # stay in the values of \
+                 {differing}. To read them as Compose does, write `env_file: [{{path: FILE}}]`"
+            );
+        }
+        if intent.restart == Restart::No {
+            eprintln!(
+                "Warning: services.{name}.restart is not applied in a bundle: set \
+                 `deploy.restart_policy.condition`"
+            );
+        }
+    }
 }
 
 /// Adds the digest that the registry has for a tag.

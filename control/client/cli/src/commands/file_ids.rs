@@ -52,33 +52,9 @@ pub(crate) fn of(spec: &Value) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Lets a specification refer to another secret or config. Returns the number of such references.
-pub(crate) fn rename(spec: &mut Value, kind: &str, from: &str, to: &str) -> usize {
-    let mut count = 0;
-    for (_, field, name, _) in KINDS.into_iter().filter(|(its, ..)| *its == kind) {
-        for reference in references(spec, field).iter_mut().filter(|one| one[name] == from) {
-            reference[name] = to.into();
-            count += 1;
-        }
-    }
-    count
-}
-
 fn references<'a>(spec: &'a mut Value, field: &str) -> &'a mut [Value] {
     let all = spec.pointer_mut(&format!("/TaskTemplate/ContainerSpec/{field}"));
     all.and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
-}
-
-/// Refuses a specification with a reference for which [`set`] has found no id.
-pub(crate) fn check(spec: &Value) -> Result<(), String> {
-    for (kind, field, name, id) in KINDS {
-        let references = list(spec, &format!("/TaskTemplate/ContainerSpec/{field}"));
-        if let Some(missing) = references.iter().find(|reference| reference[id].is_null()) {
-            let name = missing[name].as_str().unwrap_or_default();
-            return Err(format!("service {}: {kind} not found: {name}", at(spec, "/Name")));
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -103,9 +79,5 @@ mod tests {
             ],
         });
         assert_eq!(spec["TaskTemplate"]["ContainerSpec"], expected);
-        assert_eq!(check(&spec), Ok(()));
-        let container = json!({ "Secrets": [{ "SecretName": "c" }] });
-        let spec = json!({ "Name": "web", "TaskTemplate": { "ContainerSpec": container } });
-        assert_eq!(check(&set(spec, &ids)).unwrap_err(), "service web: secret not found: c");
     }
 }

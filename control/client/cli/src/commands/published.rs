@@ -9,6 +9,8 @@ use shoal_model::{
     MeshPorts, PUBLISH_ADDRESSES_LABEL, PortAddresses, PublishedPort, address_before_port, docker,
     gojson,
 };
+use shoal_stack_plan::Spec as _;
+use shoal_stackfile::TypedStack;
 use shoal_stackfile::publishing::numbers;
 
 /// Releases that take the label with the addresses for any other, and open the ports everywhere.
@@ -19,6 +21,19 @@ pub(super) async fn check_daemon(client: &Client, spec: &Value) -> CliResult<()>
     if spec["Labels"][PUBLISH_ADDRESSES_LABEL].is_null() {
         return Ok(());
     }
+    check_version(client).await
+}
+
+/// [`check_daemon`] for all services of a stack.
+pub(super) async fn check_daemon_for_stack(client: &Client, stack: &TypedStack) -> CliResult<()> {
+    if stack.services.values().all(|service| service.spec.label(PUBLISH_ADDRESSES_LABEL).is_none())
+    {
+        return Ok(());
+    }
+    check_version(client).await
+}
+
+async fn check_version(client: &Client) -> CliResult<()> {
     let version: Value = client.get("/version").await?;
     let shoal = list(&version, "/Components").iter().find(|part| part["Name"] == "Shoal");
     let is_earlier =

@@ -1,26 +1,29 @@
 //! `stack`. The objects of a stack have its name as a label.
 
-mod as_compose;
 mod binds;
 mod bridges;
 mod cluster_check;
 mod deploy;
+mod deployment;
+pub(super) mod facts;
 mod history;
 mod images;
-mod label_check;
 mod lease;
 mod logs;
 mod output;
 mod reading;
+mod rollback;
 mod rollout;
 mod routes;
 mod standing;
+mod steps;
+mod submission;
 mod variables;
-mod versions;
 
-pub(super) use as_compose::warn_for_bundle;
+pub(super) use lease::Lease;
 pub(super) use output::Output;
 pub(super) use reading::{Project, secret_content};
+pub(super) use submission::{Logins, Submission};
 
 use super::{each, query, service, task};
 use crate::{
@@ -33,6 +36,7 @@ use crate::{
     text::{at, natural},
 };
 use serde_json::{Value, json};
+use shoal_model::stacks::Outcome;
 use shoal_stackfile::NAMESPACE;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::sleep;
@@ -75,6 +79,7 @@ pub(crate) async fn run(client: &Client, command: StackCommand) -> CliResult<()>
         StackCommand::Rm { stacks, detach } => {
             each(&stacks, async |stack| remove(client, stack, detach).await).await
         }
+        StackCommand::Rollback(args) => rollback::run(client, args).await,
         StackCommand::Services { stack, mut listing } => {
             listing.filter.push(format!("label={}", label(&stack)?));
             let services = service::find(client, &listing.filter).await?;
@@ -119,6 +124,17 @@ async fn ls(client: &Client, format: Option<&str>) -> CliResult<()> {
 
 async fn remove(client: &Client, stack: &str, detach: bool) -> CliResult<()> {
     let of_stack = labelled(&label(stack)?);
+    let lease = Lease::acquire(client, stack, &Output::new(true)).await?;
+    let result = remove_objects(lease.client(), stack, &of_stack, detach).await;
+    result.and(lease.finish(Outcome::Succeeded).await)
+}
+
+async fn remove_objects(
+    client: &Client,
+    stack: &str,
+    of_stack: &str,
+    detach: bool,
+) -> CliResult<()> {
     let (mut found, mut failed) = (false, false);
     for (path, kind, name, id) in KINDS {
         let mut objects: Vec<Value> = client.get(&format!("/{path}?{of_stack}")).await?;

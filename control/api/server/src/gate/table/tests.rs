@@ -29,6 +29,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/current-volumes/{}/use /shoal/format /shoal/guests /shoal/host-check /shoal/http \
          /shoal/http/certificates /shoal/image-fetches/{*} \
          /shoal/copies/{}/unprotect /shoal/volumes/reinstate /shoal/log-level \
+         /shoal/node-binds/path-preview /shoal/node-binds/seed-settle \
          /shoal/binds/keep /shoal/node-binds/keep /shoal/node-binds/report /shoal/node-binds/seed-preview \
          /shoal/tokens /shoal/volume-conversions /shoal/node-conversions /shoal/volume-moves/{}",
     ),

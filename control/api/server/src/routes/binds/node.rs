@@ -7,27 +7,37 @@ use crate::{
     routes::{done, ok, ok_blocking},
 };
 use axum::{body::Body, extract::State};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use shoal_bind_mounts::KeepPath;
 use shoal_common::spawn_blocking;
-use shoal_files::{PathReport, SeededVolume, Tree};
-use shoal_model::binds::is_system_path;
-use shoal_volumes::{MountTable, within};
+use shoal_files::{DatedFiles, PathKind, PathReport, ROOT, SeededVolume, Settlement, Tree};
+use shoal_model::{binds::is_system_path, data::DataId};
+use shoal_volumes::{MountTable, VolumeError, Volumes, within};
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc, time::Duration};
 
 pub(super) const REPORT: &str = "/shoal/node-binds/report";
 pub(super) const KEEP: &str = "/shoal/node-binds/keep";
 pub(super) const SEED_PREVIEW: &str = "/shoal/node-binds/seed-preview";
+pub(super) const SEED_SETTLE: &str = "/shoal/node-binds/seed-settle";
+pub(super) const PATH_PREVIEW: &str = "/shoal/node-binds/path-preview";
+/// Begins a volume's name among the paths of a report. Shoal 0.5 reports such a path as missing.
+pub(super) const VOLUME: &str = "volume:";
 
 /// The server of a network file system may not respond.
 const PATH_TIMEOUT: Duration = Duration::from_secs(10);
+/// A comparison reads as much as a project can send.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Takes paths, each with whether its digest is wanted. Leaves out a path that does not respond.
-pub(super) async fn report(body: Body) -> Answer {
+pub(super) async fn report(State(ctx): State<ApiContext>, body: Body) -> Answer {
     let paths: BTreeMap<String, bool> = read(body).await?;
     ok_blocking(move || {
         let mounts = Arc::new(MountTable::read());
         let reports = paths.iter().filter_map(|(name, wants_digest)| {
+            if let Some(volume) = name.strip_prefix(VOLUME) {
+                return Some((name, describe_volume(ctx.runtime.volumes(), volume)));
+            }
             let mounts = Arc::clone(&mounts);
             let wants_digest = *wants_digest && !is_system_path(name);
             let look = move |path: &Path| describe(path, wants_digest, &mounts);
@@ -44,8 +54,27 @@ fn describe(path: &Path, wants_digest: bool, mounts: &MountTable) -> PathReport 
     report.is_shared = nearest.is_some_and(|real| mounts.is_shared(&real));
     if wants_digest && !report.is_shared {
         report.digest = PathReport::digest_of(path);
+        report.files = PathReport::files_in(path);
     }
     report
+}
+
+fn describe_volume(volumes: &Volumes, name: &str) -> PathReport {
+    let mut path = match volumes.content(name) {
+        Ok(path) => path,
+        Err(VolumeError::NotFound { .. }) => return PathReport::default(),
+        // Its content belongs to a plugin or a device.
+        Err(_) => return PathReport { kind: PathKind::Special, ..PathReport::default() },
+    };
+    let is_seeded = matches!(DataId::parse(name), DataId::ProjectFiles(_));
+    if is_seeded && fs::symlink_metadata(path.join(ROOT)).is_ok_and(|found| !found.is_symlink()) {
+        path.push(ROOT);
+    }
+    PathReport {
+        kind: PathKind::of(&path),
+        files: PathReport::files_in(&path),
+        ..PathReport::default()
+    }
 }
 
 pub(super) async fn keep(State(ctx): State<ApiContext>, body: Body) -> Answer {
@@ -84,4 +113,45 @@ pub(super) async fn seed_preview(
     let tree: Tree = read(body).await?;
     let summary = spawn_blocking(move || SeededVolume::open(&path)?.preview(&tree)).await?;
     Ok(ok(json!(summary.map_err(|error| ApiError::conflict(format!("volume {name}: {error}")))?)))
+}
+
+pub(super) async fn seed_settle(
+    State(ctx): State<ApiContext>,
+    params: Params,
+    body: Body,
+) -> Answer {
+    let name = params.get("volume").unwrap_or_default();
+    let path = ctx.runtime.volumes().content(name)?;
+    let settlement: Settlement = read(body).await?;
+    let settled = spawn_blocking(move || {
+        let _turn = SeededVolume::lock(&path)?;
+        SeededVolume::open(&path)?.settle(&settlement)
+    });
+    settled.await?.map_err(|error| ApiError::conflict(format!("volume {name}: {error}")))?;
+    Ok(ok(json!({})))
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct PathPreview {
+    pub(super) path: String,
+    /// Applies to the path itself. Links below it are never followed.
+    pub(super) follows_links: bool,
+    pub(super) files: DatedFiles,
+}
+
+pub(super) async fn path_preview(body: Body) -> Answer {
+    let PathPreview { path, follows_links, files } = read(body).await?;
+    let summary = spawn_blocking(move || {
+        let compared = within(Path::new(&path), COMPARE_TIMEOUT, move |path| {
+            if follows_links && path.exists() {
+                files.compare(&path.canonicalize()?)
+            } else {
+                files.compare(path)
+            }
+        });
+        let compared = compared.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()));
+        compared.map_err(|error| ApiError::bad(format!("cannot read {path}: {error}")))
+    });
+    Ok(ok(json!(summary.await??)))
 }

@@ -1,5 +1,9 @@
 //! Finds out where a stack's data is, from the cluster's state and from the nodes' disks.
-use super::{NODE_TIMEOUT, node::REPORT, read};
+use super::{
+    NODE_TIMEOUT, engines,
+    node::{REPORT, VOLUME},
+    read,
+};
 use crate::{
     cluster::Cluster,
     context::ApiContext,
@@ -12,16 +16,22 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde_json::json;
 use shoal_bind_mounts::{Claim, NodeId, NodeSurvey, ServiceSurvey, Survey, SurveyRequest};
+use shoal_files::{PathKind, PathReport};
 use shoal_model::{
-    Availability, Node, NodeState, Service, State, TaskState, VolumeClaim,
-    binds::{FilesImage, bind_source, mounts_of, overlap},
+    Availability, Node, NodeState, RecordError, Service, State, TaskState, VolumeClaim,
+    binds::{FilesImage, bind_source, mounts_of},
     data::DataId,
 };
 use shoal_roles::Scope;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// The number of different bind mount sources in one stack.
 const MAX_PATHS: usize = 1_000;
+/// Volumes are on a local disk, so a node that takes longer has probably just failed.
+const VOLUME_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn survey(
     extract::State(ctx): extract::State<ApiContext>,
@@ -29,14 +39,16 @@ pub(super) async fn survey(
     limits: Limits,
     body: Body,
 ) -> Answer {
-    let request: SurveyRequest = read(body).await?;
+    let mut request: SurveyRequest = read(body).await?;
     if request.paths.len() > MAX_PATHS {
         return Err(ApiError::bad(format!(
             "a stack can mount at most {MAX_PATHS} different paths"
         )));
     }
     ctx.swarm.catch_up().await?;
-    let mut survey = ctx.read(|state| of_state(state, &request, limits.scope(state).as_ref()))?;
+    let mut survey = ctx
+        .read(|state| of_state(state, &mut request, limits.scope(state).as_ref()))?
+        .map_err(|error| ApiError::internal(format!("cannot read the stack's history: {error}")))?;
     survey.manager = NodeId(ctx.swarm.info().node_id);
     let mut files = std::mem::take(&mut survey.files);
     survey.files = blocking(&ctx, move |images| {
@@ -44,11 +56,31 @@ pub(super) async fn survey(
         Ok(files)
     })
     .await?;
+    let Some(cluster) = cluster else { return Ok(ok(json!(survey))) };
+    let mut nodes = ctx.read(|state| Vec::from_iter(state.nodes.values().cloned()))?;
+    nodes.retain(knows_binds);
+    if request.wants_engines {
+        let mut reports = engines::collect(&cluster, &nodes).await;
+        ctx.read(|state| {
+            let Some(scope) = limits.scope(state) else { return };
+            for report in reports.values_mut() {
+                engines::restrict(report, |name| scope.has_data(name));
+            }
+        })?;
+        for (id, node) in &mut survey.nodes {
+            node.engines = reports.remove(id);
+        }
+    }
     // A deployer learns nothing about the hosts' files.
-    if let Some(cluster) = cluster.filter(|_| limits.0.is_none() && !request.paths.is_empty()) {
-        let mut nodes = ctx.read(|state| Vec::from_iter(state.nodes.values().cloned()))?;
-        nodes.retain(knows_binds);
-        ask_nodes(&cluster, &nodes, &request, &mut survey).await;
+    let mut names = if limits.0.is_none() { paths_of(&request, &survey) } else { BTreeMap::new() };
+    let timeout = if names.is_empty() { VOLUME_TIMEOUT } else { NODE_TIMEOUT };
+    if request.wants_engines {
+        let volumes = request.volumes.iter().chain(survey.copies.keys());
+        let volumes = volumes.filter(|name| DataId::parse(name).host_path().is_none());
+        names.extend(volumes.map(|name| (format!("{VOLUME}{name}"), false)));
+    }
+    if !names.is_empty() {
+        ask_nodes(&cluster, &nodes, &names, timeout, &mut survey).await;
     }
     Ok(ok(json!(survey)))
 }
@@ -57,52 +89,90 @@ fn knows_binds(node: &Node) -> bool {
     node.description.as_ref().is_none_or(|said| said.knows_binds)
 }
 
+/// The paths that nodes describe, each with whether its content may have to be compared.
+fn paths_of(request: &SurveyRequest, survey: &Survey) -> BTreeMap<String, bool> {
+    let mounts = request.services.values().flat_map(mounts_of);
+    let written = mounts.filter(|mount| mount.read_only != Some(true)).filter_map(bind_source);
+    let claimed = survey.claims.iter().map(|claim| claim.name.as_str());
+    let reports = survey.nodes.values().flat_map(|node| &node.engines);
+    let containers = reports.flat_map(|report| {
+        report.containers_of(&request.project).chain(report.containers_of(&request.stack))
+    });
+    let of_compose = containers
+        .flat_map(|container| &container.mounts)
+        .filter(|mount| mount.is_writable && mount.volume.is_none());
+    let compared =
+        written.chain(claimed).chain(of_compose.map(|mount| mount.path.as_str()).take(MAX_PATHS));
+    let compared = compared.filter(|name| DataId::parse(name).host_path().is_some());
+    let mut paths = BTreeMap::from_iter(request.paths.iter().map(|path| (path.clone(), false)));
+    paths.extend(compared.map(|path| (shoal_common::clean_path(path), true)));
+    paths
+}
+
 async fn ask_nodes(
     cluster: &Cluster,
     nodes: &[Node],
-    request: &SurveyRequest,
+    names: &BTreeMap<String, bool>,
+    timeout: Duration,
     survey: &mut Survey,
 ) {
-    let mounts = request.services.values().flat_map(mounts_of);
-    let written = mounts.filter(|mount| mount.read_only != Some(true)).filter_map(bind_source);
-    let claimed = survey
-        .claims
-        .iter()
-        .map(|claim| &claim.name)
-        .filter(|name| DataId::parse(name).host_path().is_some());
-    // Only the copies of writable paths are compared, so only they need a digest.
-    let mut paths = BTreeMap::from_iter(request.paths.iter().map(|path| (path.clone(), false)));
-    paths
-        .extend(written.map(shoal_common::clean_path).chain(claimed.cloned()).map(|it| (it, true)));
-    let body = Bytes::from(json!(paths).to_string());
-    let responses =
-        nodes.iter().map(|node| cluster.post_at(node, REPORT, body.clone(), NODE_TIMEOUT));
+    let body = Bytes::from(json!(names).to_string());
+    let responses = nodes.iter().map(|node| cluster.post_at(node, REPORT, body.clone(), timeout));
     for (node, response) in nodes.iter().zip(join_all(responses).await) {
-        let Some(found) = survey.nodes.get_mut(&NodeId(node.id.clone())) else { continue };
-        match response {
-            Ok(body) => found.paths = serde_json::from_slice(&body).unwrap_or_default(),
+        let id = NodeId(node.id.clone());
+        let Some(found) = survey.nodes.get_mut(&id) else { continue };
+        let parsed = response.and_then(|body| {
+            serde_json::from_slice(&body).map_err(|error| ApiError::internal(error.to_string()))
+        });
+        let reports: BTreeMap<String, PathReport> = match parsed {
+            Ok(reports) => reports,
             Err(error) => {
                 tracing::debug!(node = node.hostname(), ?error, "no report on host paths");
                 found.is_silent = true;
+                continue;
+            }
+        };
+        for (name, report) in reports {
+            let Some(volume) = name.strip_prefix(VOLUME) else {
+                found.paths.insert(name, report);
+                continue;
+            };
+            // The cluster's state learns of a new or removed volume a moment later.
+            if !matches!(report.kind, PathKind::Missing | PathKind::Special) {
+                survey.copies.entry(volume.to_owned()).or_default().insert(id.clone());
+            }
+            // Only a node that reports its engines knows that these names are volumes.
+            if report.kind != PathKind::Missing || found.engines.is_some() {
+                found.volumes.insert(volume.to_owned(), report);
             }
         }
     }
 }
 
-fn of_state(state: &State, request: &SurveyRequest, scope: Option<&Scope<'_>>) -> Survey {
-    let mut survey = Survey::default();
-    let prefix = format!("{}_", request.stack);
+fn of_state(
+    state: &State,
+    request: &mut SurveyRequest,
+    scope: Option<&Scope<'_>>,
+) -> Result<Survey, RecordError> {
     let mounts = request.services.values().flat_map(mounts_of);
-    let mounted = BTreeSet::from_iter(mounts.filter_map(|mount| mount.source.as_deref()));
+    let mounted = mounts.filter_map(DataId::of_mount).filter(|data| data.host_path().is_none());
+    request.volumes.extend(mounted.map(String::from));
+    if let Some(scope) = scope {
+        request.paths.retain(|path| scope.has_data(path));
+        request.volumes.retain(|volume| scope.has_data(volume));
+    }
+    let sees = |service: &str| scope.is_none_or(|scope| scope.has_service_named(service));
+    let mut survey = Survey::of_history(state, request, &sees)?;
+    let prefix = format!("{}_", request.stack);
+    let wanted = request.data();
     let concerns = |name: &str, service: &str| {
         if DataId::parse(name).host_path().is_some() {
-            let is_near =
-                service.starts_with(&prefix) || request.paths.iter().any(|it| overlap(it, name));
+            let is_near = service.starts_with(&prefix) || wanted.meets(name);
             // A deployer has to know where its stack's data is, or it would start an empty volume.
             is_near && scope.is_none_or(|scope| scope.has_service_named(service))
         } else {
-            (name.starts_with(&prefix) || mounted.contains(name))
-                && scope.is_none_or(|it| it.has(name, None))
+            wanted.meets(name)
+                || name.starts_with(&prefix) && scope.is_none_or(|it| it.has(name, None))
         }
     };
     let claims_of = |claims: &[VolumeClaim], node: Option<&Node>| {
@@ -111,7 +181,7 @@ fn of_state(state: &State, request: &SurveyRequest, scope: Option<&Scope<'_>>) -
             name: claim.volume.clone(),
             node: node.map(|node| NodeId(node.id.clone())),
             hostname: node.map_or(&*claim.removed_node, Node::hostname).to_owned(),
-            service: claim.service.clone(),
+            service: if sees(&claim.service) { claim.service.clone() } else { String::new() },
             is_in_use: state.service_named(&claim.service).is_some(),
         }))
     };
@@ -128,9 +198,8 @@ fn of_state(state: &State, request: &SurveyRequest, scope: Option<&Scope<'_>>) -
             is_available: node.status.state == NodeState::Ready
                 && node.availability == Availability::Active,
             is_outdated: !knows_binds(node),
-            is_silent: false,
             tasks: state.tasks_of_node(&node.id).filter(|task| task.is_wanted()).count(),
-            paths: BTreeMap::new(),
+            ..NodeSurvey::default()
         };
         survey.nodes.insert(id, found);
     }
@@ -148,7 +217,7 @@ fn of_state(state: &State, request: &SurveyRequest, scope: Option<&Scope<'_>>) -
             .files
             .extend(service.into_iter().flat_map(FilesImage::of_service).map(|it| it.to_string()));
     }
-    survey
+    Ok(survey)
 }
 
 /// Where the service's tasks run, or else where the last one ran.

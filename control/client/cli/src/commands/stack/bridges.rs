@@ -8,13 +8,13 @@ use crate::{
     client::Client,
     commands::query,
     error::{CliError, CliResult},
-    text::{at, escape, list},
+    text::{at, escape},
 };
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use shoal_model::docker;
-use shoal_stackfile::Stack;
+use shoal_model::{attachments, docker};
+use shoal_stackfile::TypedStack;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The bridges that a deployment replaces.
@@ -46,15 +46,16 @@ struct Network {
 }
 
 impl Bridges {
-    pub(super) async fn find(client: &Client, stack: &Stack) -> CliResult<Bridges> {
-        let attached = stack.services.values().flat_map(|it| list(it, "/TaskTemplate/Networks"));
-        let mut used: BTreeSet<&str> = attached.map(|it| at(it, "/Target")).collect();
+    pub(super) async fn find(client: &Client, stack: &TypedStack) -> CliResult<Bridges> {
+        let attached = stack.services.values().flat_map(|service| attachments(&service.spec));
+        let mut used: BTreeSet<&str> =
+            attached.filter_map(|network| network.target.as_deref()).collect();
         used.retain(|name| !["host", "bridge", "none"].contains(name));
         let mut networks: Vec<Network> = client.get("/networks").await?;
         networks.retain(|it| it.scope == "local" && used.contains(it.name.as_str()));
         let mut replacements = Vec::new();
         for bridge in networks {
-            let own = stack.networks.values().find(|it| at(it, "/Name") == bridge.name);
+            let own = stack.networks.values().find(|it| it.name == bridge.name);
             let obstacle = bridge.obstacle(client, own.is_some()).await?;
             if let Some(obstacle) = obstacle {
                 let text =
@@ -73,8 +74,17 @@ impl Bridges {
     }
 
     /// The requests that create the overlays.
-    pub(super) fn overlays(&self) -> impl Iterator<Item = Value> {
-        self.0.iter().map(|replacement| json!(replacement.overlay))
+    pub(super) fn overlays(&self) -> impl Iterator<Item = docker::NetworkCreateRequest> {
+        self.0.iter().map(|Replacement { overlay, .. }| docker::NetworkCreateRequest {
+            name: overlay.name.clone(),
+            driver: Some(overlay.driver.clone()),
+            internal: Some(overlay.internal),
+            attachable: Some(overlay.attachable),
+            enable_ipv6: Some(overlay.enable_ipv6),
+            ipam: overlay.ipam.clone(),
+            labels: overlay.labels.clone().map(FromIterator::from_iter),
+            ..Default::default()
+        })
     }
 
     pub(super) fn show(&self) {
@@ -139,7 +149,7 @@ impl Network {
 
     /// Whether the subnet matters. One from the default pools is given up unless the stack names an
     /// address in it, since the bridges of other nodes get the same ones.
-    fn is_subnet_chosen(&self, stack: &Stack) -> bool {
+    fn is_subnet_chosen(&self, stack: &TypedStack) -> bool {
         let first = self.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten()).next();
         let subnet = first.and_then(|config| config.subnet.as_ref()?.parse().ok());
         let Some(IpNetwork::V4(subnet)) = subnet else { return false };
@@ -147,7 +157,8 @@ impl Network {
             (subnet.ip().octets(), subnet.prefix()),
             ([172, 17..=31, ..], 16) | ([192, 168, ..], 20)
         );
-        let text = json!(stack.services).to_string();
+        let text =
+            json!(Vec::from_iter(stack.services.values().map(|service| &service.spec))).to_string();
         let mut words = text.split(|c: char| !c.is_ascii_digit() && c != '.');
         !is_of_pools || words.any(|word| word.parse().is_ok_and(|it| subnet.contains(it)))
     }

@@ -1,74 +1,87 @@
 //! Asks the manager whether the cluster would accept a whole deployment, before anything changes.
-use super::{bridges::Bridges, deploy::Plan, versions::Version};
+use super::{deployment::Deployment, facts::concurrently};
 use crate::{
-    args::ResolveImage,
     client::Client,
-    commands::bundle,
     error::{CliError, CliResult},
-    text::{at, list},
 };
-use serde_json::{Value, json};
+use serde::Deserialize;
+use shoal_model::previews::{self, Preview};
+use shoal_policy::Cuts;
+use shoal_stack_plan::{Cluster, Spec as _};
+use std::collections::BTreeMap;
 
 /// Begins the daemon's error if it has checked the deployment.
 const REJECTED: &str = "the stack cannot be deployed:";
 
+/// What the manager says about a deployment that it would accept.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Verdict {
+    /// By the services' full names.
+    pub(super) services: BTreeMap<String, Preview>,
+    pub(super) cuts: Cuts,
+    /// The previews have these, too.
+    warnings: Vec<String>,
+}
+
 pub(super) async fn run(
-    client: &Client,
-    plan: &Plan,
-    versions: &[Version],
-    pruned: &[String],
-    bridges: &Bridges,
-) -> CliResult<()> {
-    let new = |kind: &str| {
-        let new = versions.iter().filter(|it| it.kind == kind && it.present.is_none());
-        Vec::from_iter(new.map(|version| &version.request))
-    };
-    let present: Vec<Value> = client.get("/networks").await?;
-    let is_new = |request: &&Value| present.iter().all(|it| it["Name"] != request["Name"]);
-    let networks = bridges.overlays().chain(plan.stack.networks.values().filter(is_new).cloned());
-    let mut services = Vec::new();
-    for (short, _) in &plan.stack.order {
-        let mut spec = plan.stack.services[short].clone();
-        let name = at(&spec, "/Name");
-        if !plan.leaves_alone(name) {
-            let present = plan.present.get(name);
-            bundle::complete(client, &mut spec, present, false, Some(ResolveImage::Never)).await?;
-            services.push(spec);
-        }
-    }
-    let deployment = json!({
-        "Secrets": new("secret"),
-        "Configs": new("config"),
-        "Removed": pruned,
-        "Networks": Vec::from_iter(networks),
-        "Services": services,
-        "WithRegistryAuth": plan.args.with_registry_auth,
-    });
-    match client.post_json::<Value>("/shoal/services/check", &deployment).await {
+    deployment: &Deployment<'_>,
+    cluster: &Cluster,
+    changes: &previews::Deployment,
+) -> CliResult<Verdict> {
+    let Deployment { client, output, .. } = deployment;
+    match client.post("/shoal/services/check", changes).await {
         // An older daemon lacks the route. The leader still checks each change when it is made.
         Err(CliError::Daemon { status, message }) if lacks_route(status, &message) => {
-            if plan.args.dry_run {
-                eprintln!(
-                    "Warning: the manager has not checked this deployment, so the cluster may still \
-                     reject it (the check needs Shoal 0.5): {message}"
-                );
-            }
-            Ok(())
+            output.warn(format!(
+                "the manager has not checked this deployment, so the cluster may still \
+                 reject it (the check needs Shoal 0.5): {message}"
+            ));
         }
         Err(CliError::Daemon { status, message }) if is_too_large(status, &message) => {
-            eprintln!("Warning: this stack is too large to be checked in advance: {message}");
-            Ok(())
+            output.warn(format!("this stack is too large to be checked in advance: {message}"));
         }
-        // A real deployment prints these with each service.
-        Ok(response) if plan.args.dry_run => {
-            list(&response, "/Warnings")
-                .iter()
-                .filter_map(Value::as_str)
-                .for_each(|it| eprintln!("{it}"));
-            Ok(())
+        response => {
+            let verdict: Verdict =
+                serde_json::from_slice(&response?).map_err(CliError::bad_response)?;
+            if !verdict.services.is_empty() {
+                return Ok(verdict);
+            }
+            verdict.warnings.iter().for_each(|warning| output.warn(warning));
+            output.warn(
+                "the manager has an earlier version, so it reports neither cut connections nor a new \
+                 local image under an unchanged tag",
+            );
         }
-        checked => checked.map(drop),
     }
+    Ok(Verdict { services: preview_each(client, cluster, changes).await?, ..Verdict::default() })
+}
+
+/// Takes one request for each service.
+async fn preview_each(
+    client: &Client,
+    cluster: &Cluster,
+    changes: &previews::Deployment,
+) -> CliResult<BTreeMap<String, Preview>> {
+    let mut requests = Vec::new();
+    for spec in &changes.services {
+        let Some(live) = cluster.services.get(spec.name()) else { continue };
+        let path = format!("/shoal/services/{}/preview", live.id);
+        // This route does not compare credentials.
+        let has_new_login = changes.logins.contains_key(spec.name());
+        requests.push(async move {
+            match client.post_json(&path, spec).await {
+                Ok(preview) => {
+                    Ok(Some((spec.name().to_owned(), Preview { has_new_login, ..preview })))
+                }
+                Err(CliError::Daemon { status, message }) if lacks_route(status, &message) => {
+                    Ok(None)
+                }
+                Err(error) => Err(CliError::io(spec.name(), error)),
+            }
+        });
+    }
+    Ok(concurrently(requests).await?.into_iter().flatten().collect())
 }
 
 /// A daemon reserves unknown routes for admins, so it responds to a deployer with 403. So does a

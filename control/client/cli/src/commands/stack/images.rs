@@ -3,7 +3,7 @@
 //! Each is named `STACK_SERVICE:ID`, with the beginning of its id. So an image that has not changed
 //! replaces no task, and a rollback names the former one.
 
-use super::Project;
+use super::{Output, Project, facts};
 use crate::{
     args::StackDeploy,
     client::Client,
@@ -14,11 +14,12 @@ use crate::{
         send::{self, Placed},
     },
     error::{CliError, CliResult},
-    reference::ImageName,
+    reference::{ImageName, made_name, made_repository},
     text::{at, escape},
 };
 use serde_json::Value;
-use shoal_common::{SHORT_ID, short_id};
+use shoal_common::SHORT_ID;
+use shoal_stack_plan::{LiveService, Spec as _};
 use shoal_stackfile::{Build, BuildContext};
 use std::collections::BTreeMap;
 
@@ -30,7 +31,8 @@ struct Maker<'a> {
     args: &'a StackDeploy,
     project: &'a Project,
     /// The stack's services in the cluster, by their full names.
-    present: &'a BTreeMap<String, Value>,
+    present: BTreeMap<String, LiveService>,
+    output: &'a Output,
 }
 
 /// Builds or sends the images, and puts their names into the project.
@@ -38,16 +40,17 @@ pub(super) async fn provide(
     client: &Client,
     args: &StackDeploy,
     project: &mut Project,
-    present: &BTreeMap<String, Value>,
+    output: &Output,
 ) -> CliResult<Images> {
-    let maker = Maker { client, args, project, present };
+    let present = facts::services(client, &args.stack).await?;
+    let maker = Maker { client, args, project, present, output };
     let mut images = match &args.send {
         _ if args.build => maker.build().await?,
         Some(services) => maker.send(services).await?,
         None => Images::new(),
     };
     let mut copied =
-        Vec::from_iter(images.values().map(|image| &image.name).filter(|_| !args.dry_run));
+        Vec::from_iter(images.values().map(|image| &image.name).filter(|_| !args.rollout.dry_run));
     copied.dedup();
     for name in copied {
         send::copy_to_managers(client, name).await;
@@ -75,29 +78,25 @@ pub(super) async fn provide(
 }
 
 impl Maker<'_> {
-    /// A name of a service may have capitals and rows of separators, which that of an image may not.
-    fn repository(&self, service: &str) -> String {
-        let words = service.split(|c: char| !c.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
-        format!("{}_{}", self.args.stack, Vec::from_iter(words).join("-")).to_lowercase()
-    }
-
     fn name(&self, service: &str, id: &str) -> String {
-        format!("{}:{}", self.repository(service), short_id(id))
+        made_name(&self.args.stack, service, id)
     }
 
     /// What the service runs, if it was built or sent.
     fn running(&self, service: &str) -> Option<Placed> {
-        let template =
-            &self.present.get(&format!("{}_{service}", self.args.stack))?["Spec"]["TaskTemplate"];
-        let name = at(template, "/ContainerSpec/Image");
-        let tag = name.strip_prefix(&format!("{}:", self.repository(service)))?;
-        let architecture = at(template, "/Placement/Platforms/0/Architecture").to_owned();
+        let spec = &self.present.get(&format!("{}_{service}", self.args.stack))?.spec;
+        let name = spec.image();
+        let tag = name.strip_prefix(&format!("{}:", made_repository(&self.args.stack, service)))?;
+        let architecture = spec.platforms().and_then(|all| all.first()?.architecture.clone());
+        let architecture = architecture.unwrap_or_default();
         (tag.len() == SHORT_ID).then(|| Placed { name: name.to_owned(), architecture })
     }
 
     /// A dry run shows the changes besides the image.
     fn pretend(&self, verb: &str, service: &str) -> Placed {
-        println!("Would {verb} the image of {service}, and replace its tasks if that has changed");
+        self.output.step(format!(
+            "Would {verb} the image of {service}, and replace its tasks if that has changed"
+        ));
         let new = || Placed { name: self.name(service, "new"), architecture: String::new() };
         self.running(service).unwrap_or_else(new)
     }
@@ -114,22 +113,23 @@ impl Maker<'_> {
             ordered.into_iter().map(|service| Ok((self.project.build(&service)?, service)));
         let builds: Vec<((Build, build::Secrets), String)> = builds.collect::<CliResult<_>>()?;
         if builds.is_empty() {
-            eprintln!("Warning: no service has `build`, so --build builds nothing");
+            self.output.warn("no service has `build`, so --build builds nothing");
         }
         let (mut images, mut ids) = (Images::new(), Vec::<(&Build, String)>::new());
-        let shown = if self.args.quiet { Shown::Nowhere } else { Shown::Output };
+        let shown = if self.args.rollout.quiet { Shown::Nowhere } else { Shown::Output };
         for ((build, secrets), service) in &builds {
             for key in &build.ignored {
-                eprintln!("Ignoring unsupported option: services.{service}.build.{key}");
+                self.output
+                    .note(format!("Ignoring unsupported option: services.{service}.build.{key}"));
             }
-            if self.args.dry_run {
+            if self.args.rollout.dry_run {
                 images.insert(service.clone(), self.pretend("build", service));
                 continue;
             }
             let id = match ids.iter().find(|(done, _)| *done == build) {
                 Some((_, id)) => id.clone(),
                 None => {
-                    println!("Building {service}");
+                    self.output.step(format!("Building {service}"));
                     let build = &with_images(build, &images);
                     let id =
                         build::image(self.client, self.project.directory(), build, secrets, shown)
@@ -203,7 +203,7 @@ impl Maker<'_> {
         for service in services {
             let local =
                 self.project.image(&service).unwrap_or_else(|| self.composes_name(&service));
-            let sent = match self.args.dry_run {
+            let sent = match self.args.rollout.dry_run {
                 true => self.pretend("send", &service),
                 false => {
                     send::send(self.client, &local, self.args.from, |id| self.name(&service, id))
@@ -222,15 +222,15 @@ impl Maker<'_> {
     /// For a service that has only `build`. `None`: it runs the image that Compose has built.
     async fn without_build(&self, service: &str) -> CliResult<Option<Placed>> {
         if let Some(running) = self.running(service) {
-            eprintln!(
-                "Warning: services.{service} keeps the image {}: --build rebuilds it",
+            self.output.warn(format!(
+                "services.{service} keeps the image {}: --build rebuilds it",
                 running.name
-            );
+            ));
             return Ok(Some(running));
         }
         let exists = self.present.contains_key(&format!("{}_{service}", self.args.stack));
         let path = format!("/shoal/image-fetches/{}", escape(&self.composes_name(service)));
-        if exists || self.args.dry_run {
+        if exists || self.args.rollout.dry_run {
             return Ok(None);
         }
         // Another manager may have that image. An earlier version has no such route.

@@ -28,7 +28,7 @@ const MAX_DELAY: Duration = Duration::from_secs(1);
 const MAX_ATTEMPTS: usize = 4;
 
 /// The right to change one stack.
-pub(super) struct Lease {
+pub(crate) struct Lease {
     client: Client,
     history: History,
     /// `None` if the cluster cannot keep histories.
@@ -48,7 +48,7 @@ impl Drop for Held {
 
 impl Lease {
     /// Waits for as long as another client keeps the lease.
-    pub(super) async fn acquire(client: &Client, stack: &str, output: &Output) -> CliResult<Lease> {
+    pub(crate) async fn acquire(client: &Client, stack: &str, output: &Output) -> CliResult<Lease> {
         let mut lease = Lease { client: client.clone(), history: History::default(), held: None };
         // The daemon rejects such a stack's services with a better message.
         if !is_stack_name(stack) {
@@ -96,7 +96,7 @@ impl Lease {
     }
 
     /// Make all changes with this client. The daemon rejects them once the lease is lost.
-    pub(super) fn client(&self) -> &Client {
+    pub(crate) fn client(&self) -> &Client {
         &self.client
     }
 
@@ -114,7 +114,7 @@ impl Lease {
     }
 
     /// Records the result, if a revision has begun, and releases the lease. Fails if it was lost.
-    pub(super) async fn finish(self, outcome: Outcome) -> CliResult<()> {
+    pub(crate) async fn finish(self, outcome: Outcome) -> CliResult<()> {
         let Some(held) = &self.held else { return Ok(()) };
         post(&self.client, &format!("{}/finish", held.path), &outcome).await.map(drop)
     }

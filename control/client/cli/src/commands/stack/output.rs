@@ -121,6 +121,14 @@ impl Output {
         }
     }
 
+    /// The end of a dry run: the warnings and the data.
+    pub(crate) fn data_summary(&self, data: &[DataRow]) {
+        self.finish();
+        if !data.is_empty() {
+            print!("\n{}", summary::data_table(data));
+        }
+    }
+
     /// Removes the progress, and prints the warnings that have not been printed.
     pub(crate) fn finish(&self) {
         self.0.lock().finish();

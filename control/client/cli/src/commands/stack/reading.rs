@@ -134,18 +134,6 @@ impl Project {
         Ok(stack)
     }
 
-    /// Gives the requests for a stack's secrets their contents.
-    pub(super) fn fill_secrets(&self, stack: &mut Stack) -> CliResult<()> {
-        for (name, request) in &mut stack.secrets {
-            let source = stack.secret_sources.get(name).ok_or_else(|| "it has no file".to_owned());
-            let content = source.and_then(|source| self.secret(source));
-            let content = content.map_err(|e| CliError::io(format!("secrets.{name}"), e))?;
-            request["Data"] = BASE64_STANDARD.encode(content).into();
-        }
-        self.variables.tell(&self.output);
-        Ok(())
-    }
-
     fn secret(&self, source: &SecretSource) -> Result<Zeroizing<Vec<u8>>, String> {
         secret_content(&self.directory, source, &|name| self.variables.get(name))
     }

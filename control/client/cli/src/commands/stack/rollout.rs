@@ -1,18 +1,18 @@
 //! Creates and updates the services of a stack, each when its turn has come, and waits for them.
 
 use super::{
-    deploy::Plan,
+    deployment::{Deployment, Prepared},
     label, labelled,
     standing::{Stage, Standing},
-    versions::name_of,
+    submission::Submission,
 };
 use crate::{
-    client::Client,
-    commands::{bundle, progress::Printer, task},
+    commands::task,
     error::{CliError, CliResult},
-    text::{at, number},
+    text::at,
 };
 use serde_json::Value;
+use shoal_stack_plan::{Action, FileIds, ServicePlan, Spec as _};
 use shoal_stackfile::{Condition, Need};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,14 +22,24 @@ use tokio::{signal::ctrl_c, time::sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) async fn run(client: &Client, plan: &Plan) -> CliResult<()> {
-    let label = label(&plan.args.stack)?;
-    let earlier = task::find(client, "label", std::slice::from_ref(&label), &[]).await?;
-    let state = |task: &Value| (at(task, "/ID").to_owned(), at(task, "/Status/State").to_owned());
-    let earlier = earlier.iter().map(state).collect();
-    let printer = Printer::new(plan.args.quiet);
-    let (sent, given_up) = Default::default();
-    let mut rollout = Rollout { client, plan, label, earlier, printer, sent, given_up };
+pub(super) async fn run(
+    deployment: &Deployment<'_>,
+    prepared: &Prepared,
+    ids: &FileIds,
+) -> CliResult<()> {
+    let services = &prepared.plan.services;
+    let tasks = prepared.cluster.services.values().flat_map(|live| &live.tasks);
+    let mut rollout = Rollout {
+        deployment,
+        prepared,
+        services,
+        ids,
+        earlier: tasks.map(|task| (task.id.clone(), task.state.clone())).collect(),
+        pending: services.iter().map(|service| service.spec.name()).collect(),
+        sent: BTreeMap::new(),
+        given_up: BTreeSet::new(),
+        view: None,
+    };
     let end = tokio::select! {
         end = rollout.watch() => end?,
         _ = ctrl_c() => "the wait was interrupted, but changes that have started will continue",
@@ -38,22 +48,35 @@ pub(super) async fn run(client: &Client, plan: &Plan) -> CliResult<()> {
 }
 
 struct Rollout<'a> {
-    client: &'a Client,
-    plan: &'a Plan,
-    label: String,
+    deployment: &'a Deployment<'a>,
+    prepared: &'a Prepared,
+    services: &'a [ServicePlan],
+    ids: &'a FileIds,
     /// States of the tasks before the deployment, by their ids.
     earlier: BTreeMap<String, String>,
-    printer: Printer,
-    /// The services that were created or updated, by their short names.
+    /// The full names of the services whose turn has not come.
+    pending: BTreeSet<&'a str>,
+    /// The other services, by their short names.
     sent: BTreeMap<&'a str, Standing>,
     /// Those that have not come up within the time limit.
     given_up: BTreeSet<&'a str>,
+    view: Option<View>,
+}
+
+/// The stack at the last poll.
+struct View {
+    /// By their names.
+    services: BTreeMap<String, Value>,
+    /// The tasks of the present specifications, by their services' ids.
+    tasks: BTreeMap<String, Vec<Value>>,
+    nodes: Vec<Value>,
 }
 
 impl Rollout<'_> {
     /// Goes on until nothing more is to be expected. Returns why, in case that the stack is not whole.
     async fn watch(&mut self) -> CliResult<&'static str> {
         let (mut best, mut progress_at) = (0, Instant::now());
+        let mut has_leader = true;
         loop {
             self.send_due().await?;
             let is_stuck = |(short, one): (&&str, &Standing)| {
@@ -80,53 +103,61 @@ impl Rollout<'_> {
             match self.look().await {
                 // The managers are electing a leader.
                 Err(error @ CliError::Daemon { status: 500.., .. }) => {
-                    self.printer.print("waiting", error.to_string());
+                    if std::mem::take(&mut has_leader) {
+                        self.deployment.output.note(format!("waiting: {error}"));
+                    }
                 }
-                looked => looked?,
+                Err(error) => return Err(error),
+                Ok(()) => has_leader = true,
             }
         }
     }
 
     /// `--timeout`, and the longest pause that the file itself asks for.
     fn patience(&self) -> Option<Duration> {
-        let pause = |spec: &Value| {
-            let of = |field: &str| number(spec, &format!("/UpdateConfig/{field}"));
-            of("Delay").saturating_add(of("Monitor"))
-        };
-        let pause = self.plan.stack.services.values().map(pause).max().unwrap_or(0);
-        let timeout = Some(self.plan.args.timeout).filter(|timeout| *timeout > 0)?;
-        Some(Duration::from_nanos(timeout.saturating_add(pause).unsigned_abs()))
+        let updates = self.services.iter().flat_map(|service| &service.spec.update_config);
+        let pauses = updates
+            .map(|update| update.delay.unwrap_or(0).saturating_add(update.monitor.unwrap_or(0)));
+        let pause = Duration::from_nanos(pauses.max().unwrap_or(0).unsigned_abs());
+        Some(self.deployment.flags.time_limit()? + pause)
     }
 
     /// The cluster knows nothing of `depends_on`, so this program has to stay until all is sent.
     fn may_detach(&self) -> bool {
-        self.plan.args.detach && self.sent.len() == self.plan.stack.order.len()
+        self.deployment.flags.detach && self.pending.is_empty()
     }
 
     async fn send_due(&mut self) -> CliResult<()> {
-        let Plan { args, stack, .. } = self.plan;
-        for (short, needs) in &stack.order {
-            if self.sent.contains_key(short.as_str()) {
+        let Deployment { client, output, .. } = self.deployment;
+        let Prepared { cluster, logins, .. } = self.prepared;
+        for service in self.services {
+            let name = service.spec.name();
+            if !self.pending.contains(name) {
                 continue;
             }
-            let spec = &stack.services[short];
-            let name = at(spec, "/Name");
-            if let Some(others) = self.awaited(needs) {
-                self.printer.print(name, format!("waiting for {others}"));
+            if let Some(others) = self.awaited(&service.needs) {
+                output.progress(name, format!("waiting for {others}"));
                 continue;
             }
-            if self.plan.leaves_alone(name) {
-                println!("Service {name} is up to date");
+            if service.action == Action::Keep {
+                output.service_step(name, format!("Service {name} is up to date"));
+                if self.view.is_none() {
+                    self.view = Some(View::fetch(self.deployment).await?);
+                }
             } else {
-                let (with_login, resolve) = (args.with_registry_auth, self.plan.resolve(spec));
-                let unsent = stack
-                    .services
-                    .iter()
-                    .filter(|(other, _)| !self.sent.contains_key(other.as_str()));
-                let pending = Vec::from_iter(unsent.map(|(_, other)| at(other, "/Name")));
-                bundle::service(self.client, spec.clone(), &pending, with_login, resolve).await?;
+                let mut spec = service.spec.clone();
+                self.ids.fill(&mut spec)?;
+                let present = cluster.services.get(name);
+                Submission { spec: &spec, present, pending: &self.pending, logins }
+                    .send(client, output)
+                    .await?;
             }
-            self.sent.insert(short, Standing::new(stack.has_to_end(short)));
+            self.pending.remove(name);
+            self.sent.insert(&service.key, Standing::new(service.has_to_end));
+            // The last poll still describes it, so a chain of unchanged services needs no further one.
+            if service.action == Action::Keep {
+                self.observe(service)?;
+            }
         }
         Ok(())
     }
@@ -142,8 +173,8 @@ impl Rollout<'_> {
 
     /// Whether the service shares the network of one that has failed.
     fn lacks_network(&self, short: &str) -> bool {
-        let own = self.plan.stack.order.iter().filter(|(name, _)| name == short);
-        own.flat_map(|(_, needs)| needs).any(|need| {
+        let own = self.services.iter().filter(|service| service.key == short);
+        own.flat_map(|service| &service.needs).any(|need| {
             need.condition == Condition::Created && self.hopeless().contains(&*need.service)
         })
     }
@@ -155,7 +186,7 @@ impl Rollout<'_> {
     /// The services that have failed, and those that wait for them in vain.
     fn hopeless(&self) -> BTreeSet<&str> {
         let mut all: BTreeSet<&str> = self.given_up.clone();
-        for (short, needs) in &self.plan.stack.order {
+        for ServicePlan { key: short, needs, .. } in self.services {
             let is_vain = |n: &Need| n.is_required && all.contains(&*n.service) && !self.holds(n);
             let is_hopeless = match self.sent.get(short.as_str()) {
                 Some(one) => matches!(one.stage, Stage::Failed | Stage::Looping),
@@ -167,25 +198,10 @@ impl Rollout<'_> {
     }
 
     async fn look(&mut self) -> CliResult<()> {
-        let (client, label) = (self.client, [self.label.clone()]);
-        // Tasks come first. Otherwise those that a rollback has just made current would be taken for
-        // the deployment's.
-        let mut tasks: BTreeMap<String, Vec<Value>> = BTreeMap::new();
-        for task in task::find(client, "label", &label, &["_up-to-date=true".to_owned()]).await? {
-            tasks.entry(at(&task, "/ServiceID").to_owned()).or_default().push(task);
-        }
-        let services: Vec<Value> =
-            client.get(&format!("/services?{}", labelled(&label[0]))).await?;
-        let services: BTreeMap<&str, &Value> = services.iter().map(|s| (name_of(s), s)).collect();
-        let nodes: Vec<Value> = client.get("/nodes").await?;
+        self.view = Some(View::fetch(self.deployment).await?);
         let mut has_come_up = false;
-        for (short, standing) in self.sent.iter_mut().filter(|(_, one)| !one.is_settled()) {
-            let name = at(&self.plan.stack.services[*short], "/Name");
-            let service = services.get(name).ok_or_else(|| CliError::io(name, "it was removed"))?;
-            let tasks = tasks.remove(at(service, "/ID")).unwrap_or_default();
-            standing.observe(service, &tasks, &nodes, &self.earlier, Instant::now())?;
-            self.printer.print(name, standing.text.clone());
-            has_come_up |= matches!(standing.stage, Stage::Stable | Stage::Completed);
+        for service in self.services {
+            has_come_up |= self.observe(service)?;
         }
         if has_come_up {
             self.sent.values_mut().for_each(Standing::forgive);
@@ -193,9 +209,27 @@ impl Rollout<'_> {
         Ok(())
     }
 
+    /// Returns whether the service has just come up.
+    fn observe(&mut self, planned: &ServicePlan) -> CliResult<bool> {
+        let standing = self.sent.get_mut(&*planned.key).filter(|standing| !standing.is_settled());
+        let (Some(standing), Some(view)) = (standing, &self.view) else { return Ok(false) };
+        let name = planned.spec.name();
+        let service =
+            view.services.get(name).ok_or_else(|| CliError::io(name, "it was removed"))?;
+        let tasks = view.tasks.get(at(service, "/ID")).map_or(&[][..], Vec::as_slice);
+        standing.observe(service, tasks, &view.nodes, &self.earlier, Instant::now())?;
+        let is_up = matches!(standing.stage, Stage::Stable | Stage::Completed);
+        if is_up {
+            self.deployment.output.ready(name, &standing.text);
+        } else {
+            self.deployment.output.progress(name, &standing.text);
+        }
+        Ok(is_up)
+    }
+
     fn result(&self, end: &str) -> CliResult<()> {
-        let problem = |(short, needs): &(String, Vec<Need>)| {
-            let name = at(&self.plan.stack.services[short], "/Name");
+        let problem = |ServicePlan { key: short, spec, needs, .. }: &ServicePlan| {
+            let name = spec.name();
             Some(match (self.sent.get(short.as_str()), self.awaited(needs)) {
                 (Some(Standing { stage: Stage::Stable | Stage::Completed, .. }), _) => return None,
                 (Some(Standing { text, .. }), _) => {
@@ -205,12 +239,30 @@ impl Rollout<'_> {
                 (None, None) => format!("\n{name}: not deployed"),
             })
         };
-        let problems: String = self.plan.stack.order.iter().filter_map(problem).collect();
+        let problems: String = self.services.iter().filter_map(problem).collect();
         match problems.is_empty() {
             true => Ok(()),
             false => {
-                Err(CliError::usage(format!("stack {}: {end}{problems}", self.plan.args.stack)))
+                Err(CliError::usage(format!("stack {}: {end}{problems}", self.deployment.stack)))
             }
         }
+    }
+}
+
+impl View {
+    async fn fetch(deployment: &Deployment<'_>) -> CliResult<View> {
+        let client = &deployment.client;
+        let label = [label(deployment.stack)?];
+        // Tasks come first. Otherwise those that a rollback has just made current would be taken for
+        // the deployment's.
+        let mut tasks: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+        for task in task::find(client, "label", &label, &["_up-to-date=true".to_owned()]).await? {
+            tasks.entry(at(&task, "/ServiceID").to_owned()).or_default().push(task);
+        }
+        let services: Vec<Value> =
+            client.get(&format!("/services?{}", labelled(&label[0]))).await?;
+        let named =
+            services.into_iter().map(|service| (at(&service, "/Spec/Name").to_owned(), service));
+        Ok(View { services: named.collect(), tasks, nodes: client.get("/nodes").await? })
     }
 }

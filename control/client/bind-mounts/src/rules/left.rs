@@ -1,0 +1,350 @@
+//! No mount gets empty or outdated storage while its data is elsewhere.
+use super::{Guard, Use, anonymous::Owners, lineage::Lineage};
+use crate::{
+    PastMount, Remedy, Replicas, Rule, Service, Weight,
+    content::Content,
+    groups::{bound_directory, is_disposable, local_volume},
+    objection::quoted,
+    past::Former,
+    stack::{joined, target_of},
+};
+use shoal_files::{PathKind, PathReport};
+use shoal_model::{data::DataId, docker::MountType, stacks::MountRecord};
+use std::collections::HashMap;
+
+const MOUNT_AGAIN: &str = "To keep using that data, edit the file";
+
+impl Guard<'_> {
+    /// Returns the mounts that continue no earlier one.
+    pub(super) fn check_left_data<'u>(
+        &mut self,
+        uses: &'u [Use<'u>],
+        owners: &Owners<'_>,
+    ) -> Vec<&'u Use<'u>> {
+        let facts = self.facts;
+        let mut lineage = Lineage::of(facts, uses);
+        let mut relatives: HashMap<[&str; 2], &PastMount> = HashMap::new();
+        let mut of_others = Vec::from_iter(
+            facts.survey.earlier.iter().filter(|past| past.stack != facts.stack.name),
+        );
+        // The last one stays in the map. A stack that runs has taken the place of removed ones.
+        of_others.sort_by_cached_key(|past| {
+            (past.is_running, facts.content_of(&past.record).may_exist())
+        });
+        for past in of_others {
+            relatives.extend(keys(&past.stack, &past.record).map(|key| (key, past)));
+        }
+        let mut first = Vec::new();
+        for used in uses {
+            let former = lineage.predecessor(used);
+            let anonymous = self.anonymous_predecessor(used, owners, former);
+            let relative = keys(&facts.stack.name, &used.record)
+                .into_iter()
+                .find_map(|key| relatives.get(&key));
+            if let Some(former) = anonymous.as_ref().or(former) {
+                self.compare(used, former);
+            } else if let Some(relative) = relative {
+                self.compare_with_relative(used, relative);
+            } else {
+                first.push(used);
+            }
+            self.check_spread(used);
+        }
+        for service in &facts.stack.services {
+            let unnamed = service.mounts().iter().filter(|mount| {
+                DataId::of_mount(mount).is_none() && mount.typ != Some(MountType::IMAGE)
+            });
+            for former in unnamed.filter_map(|mount| lineage.at(&service.name, target_of(mount))) {
+                self.check_unnamed(service, former);
+            }
+        }
+        for Former { record, .. } in lineage.ended() {
+            let place = facts.place_of(record);
+            let text = format!(
+                "{}: the file no longer mounts {place}; its data stays there",
+                record.service
+            );
+            self.note(Weight::Warning, text);
+        }
+        first
+    }
+
+    fn compare(&mut self, used: &Use<'_>, former: &Former<'_>) {
+        let facts = self.facts;
+        let old = &former.record;
+        let new = &used.record;
+        let is_only_read = !old.is_writable && old.data.host_path().is_some();
+        if self.is_same_storage(used, former)
+            || is_only_read
+            || former.mount.is_some_and(is_disposable)
+        {
+            return;
+        }
+        let had = facts.content_of(old);
+        let found = self.report_of(used);
+        let subject = format!("{} at {}", new.service, new.target);
+        let place = facts.place_of(old);
+        if self.may_leave(old) {
+            return self
+                .note(Weight::Warning, format!("{subject}: its former data stays in {place}"));
+        }
+        if !had.may_exist() {
+            return self.check_vanished(used, former, &found);
+        }
+        let is_equal = matches!(had, Content::Files(report) if report.is_same_as(&found));
+        let is_stale = found.kind.has_content()
+            && old.data != new.data
+            && facts.past.is_stale(&new.data)
+            && !self.is_new(new);
+        let is_filled = match found.kind {
+            PathKind::Directory if used.is_of_project() => had.may_be_copied_to(&found),
+            kind => kind.has_content(),
+        };
+        // No node can look into a volume on a file server or of a plugin.
+        let is_opaque = new.data.host_path().is_none()
+            && local_volume(&used.mount).is_none()
+            && !is_template(used);
+        if is_equal || is_opaque || is_filled && !is_stale {
+            let text =
+                format!("{subject}: {} replaces {place}, whose data is not copied", new.data);
+            return self.note(Weight::Warning, text);
+        }
+        let storage = match found.kind {
+            _ if is_stale => "an outdated copy",
+            PathKind::Directory => "only this checkout's files",
+            _ => "empty storage",
+        };
+        let owner = if old.service == new.service {
+            "its data".to_owned()
+        } else {
+            format!("the data of {}", old.service)
+        };
+        let verb = if matches!(had, Content::Unknown) { "may be" } else { "is" };
+        let danger = format!(
+            "{subject} would get {storage} ({}), while {owner} {verb} in {place}",
+            new.data
+        );
+        let mut remedies = Vec::from_iter(self.copy_remedy(used, former, is_stale));
+        if !matches!(old.data, DataId::Anonymous(_)) {
+            let position = if is_stale { 0 } else { remedies.len() };
+            remedies.insert(position, self.mount_again(used.service, &new.target, old));
+        }
+        remedies.push(Remedy::leave(&old.data));
+        self.object(Rule::LeftData, danger, remedies);
+    }
+
+    fn is_same_storage(&self, used: &Use<'_>, former: &Former<'_>) -> bool {
+        let old = &former.record;
+        let new = &used.record;
+        let old_path = former.mount.and_then(bound_directory).or(old.data.host_path());
+        match &new.data {
+            data if *data != old.data => {
+                old_path.is_some() && old_path == bound_directory(&used.mount).or(data.host_path())
+            }
+            DataId::ProjectFiles(_) => old.source == new.source || !old.source.starts_with('.'),
+            DataId::HostPath(_) => {
+                new.nodes.is_empty() || !new.nodes.is_disjoint(&self.facts.nodes_of(old))
+            }
+            DataId::Volume(_) | DataId::Anonymous(_) => true,
+        }
+    }
+
+    pub(super) fn may_leave(&self, old: &MountRecord) -> bool {
+        self.is_named(&self.facts.allowed.leave, old)
+    }
+
+    /// What the mount is going to show. Content that no node has described does not count.
+    pub(super) fn report_of(&self, used: &Use<'_>) -> PathReport {
+        let facts = self.facts;
+        let record = &used.record;
+        let local = joined(&facts.stack.directory, &record.source);
+        let is_project_volume = matches!(record.data, DataId::ProjectFiles(_));
+        if facts.is_adopted(&record.data) {
+            return PathReport { kind: PathKind::Directory, ..PathReport::default() };
+        }
+        if is_project_volume && !facts.volume_roots.has(&local) {
+            return self.project.report(&local);
+        }
+        let data = bound_directory(&used.mount).map_or(record.data.clone(), DataId::parse);
+        let nodes = if record.nodes.is_empty() {
+            facts.survey.holders(&data)
+        } else {
+            record.nodes.clone()
+        };
+        match facts.content(&data, &nodes) {
+            Content::Files(report) => report.clone(),
+            Content::Nothing if !self.is_new(record) => {
+                PathReport { kind: PathKind::Empty, ..PathReport::default() }
+            }
+            Content::Nothing | Content::Unknown => PathReport::default(),
+        }
+    }
+
+    fn copy_remedy(&self, used: &Use<'_>, former: &Former<'_>, is_stale: bool) -> Option<Remedy> {
+        const INTENTION: &str = "To take the data along";
+        let facts = self.facts;
+        let old = &former.record;
+        let new = &used.record;
+        if old.data.overlaps(&new.data)
+            || is_template(used)
+            || facts.past.in_use.contains(new.data.as_str())
+        {
+            return None;
+        }
+        let Some(path) = new.data.host_path() else {
+            return Some(Remedy::step(INTENTION, old.data.convert_command(&new.data)));
+        };
+        if used.is_of_project() && !is_stale {
+            let volume = facts.volume_name(&joined(&facts.stack.directory, &new.source));
+            let intention = "To take the data along, in a volume that then stands for the new path";
+            return Some(Remedy::step(intention, old.data.convert_command(&volume)));
+        }
+        if is_stale {
+            return None;
+        }
+        let path = quoted(path);
+        let copy = match old.data.host_path() {
+            Some(source) => format!("cp -aT {} {path}", quoted(source)),
+            None if matches!(old.data, DataId::ProjectFiles(_)) => return None,
+            None => format!("shoal volume backup {} | tar -x --numeric-owner -C {path}", old.data),
+        };
+        let stop = (former.age == 0).then(|| format!("shoal service scale {}=0", old.service));
+        let nodes =
+            if old.data.host_path().is_some() { facts.nodes_of(old) } else { new.nodes.clone() };
+        let copy =
+            format!("mkdir -p {path} && {copy}  # as root on {}", facts.survey.hostnames(&nodes));
+        Some(Remedy {
+            intention: INTENTION,
+            steps: stop.into_iter().chain([copy]).collect(),
+            flag: None,
+        })
+    }
+
+    fn mount_again(&self, service: &Service, target: &str, old: &MountRecord) -> Remedy {
+        let prefix = format!("{}_", self.facts.stack.name);
+        let source = match &old.data {
+            DataId::HostPath(_) => self.facts.place_of(old),
+            DataId::ProjectFiles(name) if name.starts_with(&prefix) => old.source.clone(),
+            volume => match volume.strip_prefix(&prefix) {
+                Some(key) => format!("the volume {key}"),
+                None => format!("a volume with `name: {volume}`"),
+            },
+        };
+        Remedy::step(MOUNT_AGAIN, format!("# in {}, mount {source} at {target}", service.name))
+    }
+
+    /// The directory of a running service was moved, but not to where this checkout expects it.
+    fn check_vanished(&mut self, used: &Use<'_>, former: &Former<'_>, found: &PathReport) {
+        let old = &former.record;
+        let has_arrived = found.kind != PathKind::Missing && found.files != Some(0);
+        let was_kept = former.age == 0 && self.facts.claims.all.has(&old.data);
+        if !was_kept || !self.facts.is_gone(old) {
+            return;
+        }
+        let MountRecord { service, target, data, .. } = &used.record;
+        let place = self.facts.place_of(old);
+        if has_arrived {
+            if found.kind == PathKind::Empty {
+                self.note(
+                    Weight::Warning,
+                    format!("{service}: {place} is gone, and {data} is empty"),
+                );
+            }
+            return;
+        }
+        let danger = format!(
+            "{service} at {target} would get empty storage ({data}), and {place} has been moved or deleted"
+        );
+        let step = format!("# move it back to {place}, or deploy from the directory that has it");
+        self.object(
+            Rule::LeftData,
+            danger,
+            vec![Remedy::step("To keep using that data", step), Remedy::leave(&old.data)],
+        );
+    }
+
+    /// Another stack of the same project is this one's former name, or else runs beside it.
+    fn compare_with_relative(&mut self, used: &Use<'_>, relative: &PastMount) {
+        let facts = self.facts;
+        let former = facts.past.today(&facts.stack.name, relative);
+        let old = &former.record;
+        if used.service.deployed.is_some() {
+            return;
+        }
+        if !relative.is_running {
+            self.compare(used, &former);
+        } else if old.data != used.record.data && self.is_new(&used.record) {
+            let text = format!(
+                "{} starts without the data of {} in {}, although both stacks come from the project {}",
+                used.record.service, old.service, old.data, facts.stack.project
+            );
+            self.note(Weight::Warning, text);
+        }
+    }
+
+    /// An anonymous volume or a tmpfs takes the place of named data.
+    fn check_unnamed(&mut self, service: &Service, former: &Former<'_>) {
+        let old = &former.record;
+        let is_last = former.age == u32::from(service.deployed.is_none());
+        let is_data = old.is_writable
+            && !matches!(old.data, DataId::Anonymous(_))
+            && !former.mount.is_some_and(is_disposable);
+        if is_last && is_data && !self.may_leave(old) && self.facts.content_of(old).may_exist() {
+            let place = self.facts.place_of(old);
+            let danger = format!(
+                "{} at {} would get empty storage, while its data is in {place}",
+                service.name, old.target
+            );
+            let remedies =
+                vec![self.mount_again(service, &old.target, old), Remedy::leave(&old.data)];
+            self.object(Rule::LeftData, danger, remedies);
+        }
+    }
+
+    /// Further replicas would each create their own volume on other nodes.
+    fn check_spread(&mut self, used: &Use<'_>) {
+        let facts = self.facts;
+        let Use { service, record, mount } = used;
+        let is_growing = service.replicas == Replicas::Several
+            && service
+                .deployed
+                .as_ref()
+                .is_none_or(|deployed| deployed.replicas == Replicas::Single);
+        let is_local = matches!(record.data, DataId::Volume(_)) && local_volume(mount).is_some();
+        if !is_growing || !is_local || !record.is_writable || record.nodes.len() != 1 {
+            return;
+        }
+        let others = &facts.survey.suitable([&*service.name]) - &record.nodes;
+        let stays = others.is_empty() || self.homes.contains_key(&*service.name);
+        if stays || self.may_leave(record) || !facts.content_of(record).may_exist() {
+            return;
+        }
+        let danger = format!(
+            "replicas of {} on {} would get an empty volume at {}, while the data is in {}",
+            service.name,
+            facts.survey.hostnames(&others),
+            record.target,
+            facts.place_of(record)
+        );
+        let host = facts.survey.hostnames(&record.nodes);
+        let step = format!(
+            "# in {}, add node.hostname=={host} to deploy.placement.constraints",
+            service.name
+        );
+        let together = Remedy::step("To run all replicas beside the data, edit the file", step);
+        let apart =
+            Remedy { intention: "To give each node its own volume", ..Remedy::leave(&record.data) };
+        self.object(Rule::LeftData, danger, vec![together, apart]);
+    }
+}
+
+/// What a mount keeps when its stack is renamed: its target, and its source or its service.
+fn keys<'r>(stack: &str, record: &'r MountRecord) -> [[&'r str; 2]; 2] {
+    // The underscore stays, and tells a service from a volume of the same name.
+    let service = record.service.strip_prefix(stack).unwrap_or(&record.service);
+    [[service, &record.target], [&record.source, &record.target]]
+}
+
+fn is_template(used: &Use<'_>) -> bool {
+    used.mount.source.as_ref().is_some_and(|source| source.contains("{{"))
+}

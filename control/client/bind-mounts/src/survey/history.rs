@@ -1,0 +1,163 @@
+//! Reads from the cluster's state which data a stack has had, and who else writes it.
+use super::{Neighbour, NodeId, Owner, PastMount, Survey, SurveyRequest};
+use crate::{Deployed, PathMap, past::records_of};
+use shoal_labels::{CRONJOB_SCHEDULE, SCHEDULE};
+use shoal_model::{
+    Mode, RecordError, Service, State, TaskState,
+    data::{AnonymousOwner, CONVERSIONS, DataId, FORMER_OWNERS},
+    stack_in,
+    stacks::{HISTORIES, history, running_stacks, services_of},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Survey {
+    /// Starts a survey with what the cluster remembers. `sees` says whether the client may know of
+    /// the service with a name. The request gains the data that nodes have to describe for that.
+    pub fn of_history(
+        state: &State,
+        request: &mut SurveyRequest,
+        sees: &dyn Fn(&str) -> bool,
+    ) -> Result<Survey, RecordError> {
+        let mut survey = Survey::default();
+        let mut stacks = BTreeSet::from([request.stack.as_str()]);
+        for (stack, stored) in HISTORIES.entries(state) {
+            let mut projects = stored.revisions.iter().map(|revision| &revision.origin.project);
+            if projects.rfind(|project| !project.is_empty()) == Some(&request.project) {
+                stacks.insert(stack);
+            }
+        }
+        let running = running_stacks(state);
+        for stack in &stacks {
+            let is_own = *stack == request.stack;
+            let mut seen = BTreeSet::new();
+            let revisions = history(state, stack)?.into_iter().rev();
+            for (age, revision) in (1..).zip(revisions).filter(|(age, _)| is_own || *age == 1) {
+                for record in revision.content.mounts {
+                    let key = (record.service.clone(), record.target.clone(), record.data.clone());
+                    if sees(&record.service) && seen.insert(key) {
+                        let is_running = running.contains(stack);
+                        survey.earlier.push(PastMount {
+                            stack: (*stack).to_owned(),
+                            is_running,
+                            age,
+                            record,
+                        });
+                    }
+                }
+            }
+        }
+        survey.add_owners(state, &stacks, sees);
+        let stacks = BTreeSet::from_iter(stacks.into_iter().map(str::to_owned));
+        let earlier = survey.earlier.iter().map(|past| &past.record.data);
+        let anonymous = survey.owners.iter().flat_map(|owner| &owner.volumes);
+        earlier.chain(anonymous).for_each(|data| request.add(data));
+        survey.add_conversions(state, request);
+        survey.add_neighbours(state, request, &stacks, sees);
+        Ok(survey)
+    }
+
+    fn add_owners(&mut self, state: &State, stacks: &BTreeSet<&str>, sees: &dyn Fn(&str) -> bool) {
+        let mut volumes: BTreeMap<AnonymousOwner, BTreeSet<_>> = BTreeMap::new();
+        let descriptions = state.nodes.values().flat_map(|node| &node.description);
+        for name in descriptions.flat_map(|description| &description.volumes) {
+            let data = DataId::parse(name);
+            if let Some(owner) = AnonymousOwner::of_data(&data) {
+                volumes.entry(owner).or_default().insert(data);
+            }
+        }
+        let mut add = |id: AnonymousOwner, service: &str, stack: Option<&str>, is_removed| {
+            if let Some(volumes) = volumes.remove(&id)
+                && let Some(stack) = stack.filter(|stack| stacks.contains(stack))
+                && sees(service)
+            {
+                let service = service.to_owned();
+                self.owners.push(Owner {
+                    id,
+                    stack: stack.to_owned(),
+                    service,
+                    is_removed,
+                    volumes,
+                });
+            }
+        };
+        for service in state.services.values() {
+            if let Some(id) = AnonymousOwner::kept_by(service) {
+                add(id, service.name(), stack_in(service.spec.labels.as_ref()), false);
+            }
+        }
+        let mut removed = FORMER_OWNERS.entries(state);
+        removed.sort_by_key(|(_, former)| std::cmp::Reverse(former.removed));
+        for (id, former) in removed {
+            if let Some(id) = AnonymousOwner::parse(id) {
+                add(id, &former.service, former.stack.as_deref(), true);
+            }
+        }
+    }
+
+    fn add_conversions(&mut self, state: &State, request: &mut SurveyRequest) {
+        let mut conversions = CONVERSIONS.values(state);
+        conversions.sort_by_key(|conversion| conversion.began);
+        let mut known = request.data();
+        for mut conversion in conversions {
+            if conversion.is_finished && known.meets(&conversion.source) {
+                known.insert(&conversion.volume, ());
+                request.add(&conversion.volume);
+                conversion.services.clear();
+                self.conversions.push(conversion);
+            }
+        }
+    }
+
+    fn add_neighbours(
+        &mut self,
+        state: &State,
+        request: &SurveyRequest,
+        relatives: &BTreeSet<String>,
+        sees: &dyn Fn(&str) -> bool,
+    ) {
+        let known: PathMap<()> = request.data();
+        for service in state.services.values().filter(|service| may_write(state, service)) {
+            let stack = stack_in(service.spec.labels.as_ref());
+            let is_own = stack == Some(&request.stack);
+            if request.services.contains_key(service.name()) || !sees(service.name()) {
+                continue;
+            }
+            let deployed = Deployed::of(&service.spec);
+            let tasks = state.tasks_of_service(&service.id).filter(|task| task.is_wanted());
+            let nodes =
+                BTreeSet::from_iter(tasks.filter_map(|task| task.node_id.clone().map(NodeId)));
+            if is_own {
+                self.orphan_nodes.insert(service.name().to_owned(), nodes);
+                continue;
+            }
+            let Some(stack) = stack else { continue };
+            for (mut record, _) in records_of(stack, service.name(), &deployed.mounts) {
+                if record.is_writable && known.has(&record.data) {
+                    record.nodes.clone_from(&nodes);
+                    let is_same_project = relatives.contains(stack);
+                    self.neighbours.push(Neighbour {
+                        stack: stack.to_owned(),
+                        is_same_project,
+                        record,
+                    });
+                }
+            }
+        }
+        let own = services_of(state, &request.stack);
+        let idle = own.filter(|service| sees(service.name()) && !may_write(state, service));
+        self.idle = idle.map(|service| service.name().to_owned()).collect();
+    }
+}
+
+/// Whether the service has a task that has not ended, or is going to get one.
+fn may_write(state: &State, service: &Service) -> bool {
+    let mode = service.mode();
+    let is_scheduled = service
+        .spec
+        .labels
+        .iter()
+        .any(|labels| labels.contains_key(SCHEDULE) || labels.contains_key(CRONJOB_SCHEDULE));
+    let gets_tasks = !mode.is_job() && !matches!(mode, Mode::Replicated { replicas: 0 });
+    let mut tasks = state.tasks_of_service(&service.id);
+    gets_tasks || is_scheduled || tasks.any(|task| task.status.state <= TaskState::Running)
+}

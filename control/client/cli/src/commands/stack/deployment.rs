@@ -1,0 +1,188 @@
+//! The course that deployments and rollbacks share: take the lease, gather, plan, check, and then
+//! print the plan or execute it. `shoal_stack_plan` makes the decisions.
+
+use super::{
+    Output,
+    binds::{self, LocalFiles},
+    bridges::Bridges,
+    cluster_check, facts, history,
+    lease::Lease,
+    output::DataRow,
+    rollout, steps,
+    submission::Logins,
+};
+use crate::{
+    args::StackRollout,
+    client::Client,
+    commands::published,
+    error::{CliError, CliResult},
+};
+use shoal_bind_mounts::Consents;
+use shoal_model::stacks::{Beginning, History, Origin, Outcome};
+use shoal_stack_plan::{Action, Cluster, Plan, Request};
+use std::env;
+
+/// One run of `stack deploy` or `stack rollback`. Always [close](Self::close) it.
+pub(super) struct Deployment<'a> {
+    pub(super) stack: &'a str,
+    pub(super) flags: &'a StackRollout,
+    /// The daemon rejects its changes once the lease is lost.
+    pub(super) client: Client,
+    pub(super) output: Output,
+    pub(super) history: History,
+    /// `None` in a dry run.
+    lease: Option<Lease>,
+    /// For the summary.
+    data: Vec<DataRow>,
+}
+
+/// A plan that a manager has checked, with what its execution needs.
+pub(super) struct Prepared {
+    pub(super) request: Request,
+    pub(super) cluster: Cluster,
+    pub(super) plan: Plan,
+    pub(super) logins: Logins,
+    files: LocalFiles,
+    bridges: Bridges,
+}
+
+impl<'a> Deployment<'a> {
+    pub(super) async fn open(
+        client: &Client,
+        stack: &'a str,
+        flags: &'a StackRollout,
+        output: Output,
+    ) -> CliResult<Deployment<'a>> {
+        let lease =
+            if flags.dry_run { None } else { Some(Lease::acquire(client, stack, &output).await?) };
+        let history = match &lease {
+            Some(lease) => lease.history().clone(),
+            None => history::list(client, stack).await?.unwrap_or_default(),
+        };
+        let client = lease.as_ref().map_or(client, Lease::client).clone();
+        Ok(Deployment { stack, flags, client, output, history, lease, data: Vec::new() })
+    }
+
+    /// Adds what the shared flags ask for.
+    pub(super) fn with_flags(&self, request: Request) -> Request {
+        let StackRollout { prune, leave_data, share_data, keep_files, delete_files, .. } =
+            self.flags.clone();
+        let consents = Consents { leave_data, share_data, keep_files, delete_files };
+        let words = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+        Request {
+            prune,
+            consents,
+            command: format!("shoal {}", shell_words::join(words)),
+            ..request
+        }
+    }
+
+    /// Changes nothing in the cluster. `cluster` comes from [`facts::objects`].
+    pub(super) async fn prepare(
+        &self,
+        request: Request,
+        mut cluster: Cluster,
+    ) -> CliResult<Prepared> {
+        let client = &self.client;
+        let logins = Logins::read(client, &request.stack, self.flags.with_registry_auth)?;
+        published::check_daemon_for_stack(client, &request.stack).await?;
+        facts::complete(self, &request, &logins, &mut cluster).await?;
+        let mut files = LocalFiles::new(self.stack, &cluster.survey.files);
+        let mut plan = loop {
+            let planned = shoal_stack_plan::plan(&request, &cluster, &mut files);
+            if !files.ask(client).await? {
+                break planned?;
+            }
+        };
+        let bridges = Bridges::find(client, &request.stack).await?;
+        let mut changes = plan.deployment();
+        changes.networks.extend(bridges.overlays());
+        changes.with_registry_auth = self.flags.with_registry_auth;
+        changes.logins = logins.by_service();
+        let verdict = cluster_check::run(self, &cluster, &changes).await?;
+        plan.settle(&request, &cluster, &verdict.services);
+        self.explain(&plan);
+        for line in verdict.cuts.lines() {
+            if verdict.cuts.is_warning() { self.output.warn(line) } else { self.output.note(line) }
+        }
+        Ok(Prepared { request, cluster, plan, logins, files, bridges })
+    }
+
+    fn explain(&self, plan: &Plan) {
+        plan.messages.notes.iter().for_each(|note| self.output.note(note));
+        binds::explain(self, &plan.data);
+        let unsent = plan
+            .services
+            .iter()
+            .filter(|service| self.flags.dry_run || service.action == Action::Keep);
+        for warning in
+            plan.messages.warnings.iter().chain(unsent.flat_map(|service| &service.remarks))
+        {
+            self.output.warn(warning.trim_start_matches("WARNING: "));
+        }
+    }
+
+    /// Executes the plan, or prints it in a dry run.
+    pub(super) async fn carry_out(&mut self, prepared: &Prepared, origin: Origin) -> CliResult<()> {
+        let Prepared { request, cluster, plan, bridges, .. } = prepared;
+        self.data = binds::rows(&plan.data, &cluster.survey);
+        let Some(lease) = &mut self.lease else {
+            bridges.show();
+            plan.lines(cluster, &self.history).iter().for_each(|line| self.output.step(line));
+            return Ok(());
+        };
+        let beginning = Beginning {
+            origin,
+            content: plan.content(),
+            restores: request.rollback.as_ref().map(|target| target.number),
+            is_unchanged: plan.is_unchanged(cluster),
+        };
+        lease.begin(&beginning).await?;
+        self.history = lease.history().clone();
+        self.execute(prepared).await
+    }
+
+    async fn execute(&self, prepared: &Prepared) -> CliResult<()> {
+        let Prepared { plan, files, bridges, .. } = prepared;
+        let client = &self.client;
+        files.send(client, &plan.data, &self.output).await?;
+        binds::keep_paths(client, &plan.data).await?;
+        bridges.replace(client).await?;
+        let ids = steps::run(self, prepared).await?;
+        rollout::run(self, prepared, &ids).await?;
+        if !self.flags.detach {
+            files.verify(client, &plan.data, &self.output).await?;
+        }
+        steps::remove_old_versions(self, plan).await
+    }
+
+    /// Records the result, releases the lease, and prints the end of the output.
+    pub(super) async fn close(self, result: CliResult<()>) -> CliResult<()> {
+        let Some(lease) = self.lease else {
+            self.output.data_summary(&self.data);
+            return result;
+        };
+        let outcome = match &result {
+            Err(_) => Outcome::Failed,
+            Ok(()) if self.flags.detach => Outcome::Detached,
+            Ok(()) => Outcome::Succeeded,
+        };
+        let result = result.and(lease.finish(outcome).await);
+        if result.is_ok() {
+            self.output.summary(&self.client, self.stack, &self.data).await;
+        }
+        self.output.finish();
+        result.map_err(with_remedy)
+    }
+}
+
+fn with_remedy(error: CliError) -> CliError {
+    match error {
+        CliError::Daemon { status: 503, .. } | CliError::Connect { .. } => {
+            CliError::usage(format!(
+                "{error}\nRepeat the command when the cluster responds. It continues where it stopped."
+            ))
+        }
+        other => other,
+    }
+}
