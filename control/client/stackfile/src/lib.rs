@@ -17,7 +17,7 @@
 //! | `deploy`, `builds` | its sections `deploy` and `build` |
 //! | `environment`, `modes` | its `env_file` and `label_file`; permission bits |
 //! | `intent`, `readings`, `braces` | what Compose and Swarm read differently: restarts, variables |
-//! | `shared_network`, `edits` | the network of another service; changes of a converted service |
+//! | `shared_network` | the network of another service |
 //! | `one_host`, `unused` | keys that only Compose has: those with an equal in a cluster, and the rest |
 //! | `addresses` | its `ipv4_address` and `ipv6_address` |
 //! | `routes` | routes from the labels of its containers |
@@ -36,7 +36,6 @@ mod build_contexts;
 mod builds;
 mod deploy;
 pub mod dotenv;
-mod edits;
 mod environment;
 mod error;
 pub mod forms;
@@ -205,12 +204,11 @@ fn convert_within(
         let context =
             service::Context { name, objects: &objects, directory, files, variable, explicit };
         let wrong = |reason| StackError::Service { key: name.clone(), reason };
-        let spec = context.spec(definition, &mut remarks).map_err(wrong)?;
-        budget.spend(size::weight(&spec))?;
-        stack.services.insert(name.clone(), spec);
         let variables = context.environment(definition, &mut remarks.warnings).map_err(wrong)?;
         budget.spend(variables.compose.values().map(String::len).sum())?;
-        stack.set_variables(name, variables.literal.values().cloned().collect());
+        let spec = context.spec(definition, &variables, &mut remarks).map_err(wrong)?;
+        budget.spend(size::weight(&spec))?;
+        stack.services.insert(name.clone(), spec);
         stack.intents.insert(name.clone(), Intent::of(definition, variables).map_err(wrong)?);
         let mounts = values::entries(definition, "volumes").map_err(wrong)?;
         bind_sources::add(mounts, |path| context.on_host(path), &mut stack.bind_sources);
@@ -253,70 +251,11 @@ fn name_built_images(file: &mut Value, variable: Variable<'_>, remarks: &mut Rem
     }
 }
 
-impl Stack {
-    /// Whether others wait for the end of a service.
-    pub fn has_to_end(&self, service: &str) -> bool {
-        let mut needs = self.order.iter().flat_map(|(_, needs)| needs);
-        needs.any(|need| need.service == service && need.condition == Condition::Completed)
-    }
-
-    /// Puts the stack's name in front of its names, and labels what belongs to it.
-    pub fn named(mut self, stack: &str) -> Stack {
-        for (name, spec) in &mut self.services {
-            spec["Name"] = format!("{OWN}{name}").into();
-        }
-        for all in [&mut self.services, &mut self.networks, &mut self.configs, &mut self.secrets] {
-            for request in all.values_mut() {
-                name_all(request, stack);
-                request["Labels"][NAMESPACE] = stack.into();
-            }
-        }
-        for spec in self.services.values_mut() {
-            let container = &mut spec["TaskTemplate"]["ContainerSpec"];
-            container["Labels"][NAMESPACE] = stack.into();
-            shared_network::name_owner(&mut container["Labels"], stack);
-            let mounts = container.pointer_mut("/Mounts").and_then(Value::as_array_mut);
-            // Only the stack's own volumes have labels.
-            for mount in mounts.into_iter().flatten() {
-                if let Some(labels) = mount.pointer_mut("/VolumeOptions/Labels") {
-                    labels[NAMESPACE] = stack.into();
-                }
-            }
-        }
-        self
-    }
-}
-
 /// Label of a stack's objects.
 pub const NAMESPACE: &str = "com.docker.stack.namespace";
 /// Label of a service with its image as the stack file names it. Docker's client compares it when it
 /// deploys the stack again.
 pub const IMAGE: &str = "com.docker.stack.image";
-
-/// Fields with names of objects.
-const NAMES: [&str; 5] = ["Name", "Target", "Source", "SecretName", "ConfigName"];
-/// Fields whose content is the user's.
-const OF_USER: [&str; 4] = ["File", "Labels", "Options", "Env"];
-
-fn name_all(value: &mut Value, stack: &str) {
-    match value {
-        Value::Object(fields) => {
-            for (key, value) in fields {
-                match value {
-                    Value::String(text)
-                        if NAMES.contains(&key.as_str()) && text.starts_with(OWN) =>
-                    {
-                        text.insert_str(0, stack);
-                    }
-                    value if !OF_USER.contains(&key.as_str()) => name_all(value, stack),
-                    _ => {}
-                }
-            }
-        }
-        Value::Array(all) => all.iter_mut().for_each(|value| name_all(value, stack)),
-        _ => {}
-    }
-}
 
 /// The request for an object without any options.
 fn request(name: &str) -> Value {

@@ -1,7 +1,7 @@
 //! A service of a stack file as a specification for the API.
 
 use super::{
-    DEFAULT, IMAGE, ReadFile, Remarks, Variable,
+    DEFAULT, IMAGE, ReadFile, Readings, Remarks, Variable,
     deploy::{
         SHORT_FORMS, mode, placement, resources, restart, restart_of_container, update,
         with_short_forms,
@@ -73,8 +73,13 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// The specification, without its variables.
-    pub(super) fn spec(&self, service: &Value, remarks: &mut Remarks) -> Result<Value, String> {
+    /// The specification, with the literal reading of its variables.
+    pub(super) fn spec(
+        &self,
+        service: &Value,
+        variables: &Readings,
+        remarks: &mut Remarks,
+    ) -> Result<Value, String> {
         let Remarks { ignored, .. } = remarks;
         check_keys(
             "service",
@@ -102,7 +107,7 @@ impl Context<'_> {
         check_keys("deploy", deploy, &known)?;
         let mut spec = json!({
             "TaskTemplate": {
-                "ContainerSpec": self.container(service)?,
+                "ContainerSpec": self.container(service, variables)?,
                 "Networks": self.networks(&service["networks"])?,
             },
             "Mode": mode(deploy)?,
@@ -132,12 +137,13 @@ impl Context<'_> {
         Ok(spec)
     }
 
-    fn container(&self, service: &Value) -> Result<Value, String> {
+    fn container(&self, service: &Value, variables: &Readings) -> Result<Value, String> {
         let image = scalar(&service["image"])?;
         if image.is_empty() {
             return Err("it has no image".to_owned());
         }
-        let mut container = json!({ "Image": image });
+        let env = Vec::from_iter(variables.literal.values());
+        let mut container = json!({ "Image": image, "Env": env });
         // Docker's API calls the entry point a command, and the command its arguments.
         put(&mut container, "Command", &service["entrypoint"], command)?;
         put(&mut container, "Args", &service["command"], command)?;

@@ -77,15 +77,6 @@ pub(super) fn apply(
     Ok(())
 }
 
-/// Puts the stack's name in front of the owner's, in the labels of a container.
-pub(super) fn name_owner(labels: &mut Value, stack: &str) {
-    if let Some(Value::String(owner)) = labels.get_mut(NETWORK_OF)
-        && owner.starts_with(OWN)
-    {
-        owner.insert_str(0, stack);
-    }
-}
-
 impl Definitions<'_> {
     fn join(
         &self,
@@ -99,7 +90,7 @@ impl Definitions<'_> {
         if definition.has_own_network() {
             return Err(SharingError::OwnNetwork(owner.to_owned()));
         }
-        let of_owner = typed(&stack.services[owner])?;
+        let mut of_owner = typed(&stack.services[owner])?;
         let is_global = |spec| shoal_model::Mode::of(spec).is_global();
         let mut own = typed(&stack.services[name])?;
         if is_global(&own) && !is_global(&of_owner) {
@@ -114,20 +105,23 @@ impl Definitions<'_> {
             return Err(SharingError::Isolated(owner.to_owned()));
         }
         let labels = of_owner.labels.as_ref().filter(|_| PlacementGroup::of(&of_owner).is_some());
-        let group = labels.map_or(owner, |labels| &labels[PLACEMENT_GROUP]);
-        stack.set_label(owner, PLACEMENT_GROUP, group);
-        stack.set_label(name, PLACEMENT_GROUP, group);
-        stack.dropped_by_docker.push(format!("services.{name}.network_mode"));
-        if is_on(NodeNetwork::Host) {
-            stack.set_node_network(name, NodeNetwork::Host);
-            return Ok(());
+        let group = labels.map_or(owner, |labels| &labels[PLACEMENT_GROUP]).to_owned();
+        let network = if is_on(NodeNetwork::Host) { NodeNetwork::Host } else { NodeNetwork::None };
+        for spec in [&mut of_owner, &mut own] {
+            spec.labels.get_or_insert_default().insert(PLACEMENT_GROUP.to_owned(), group.clone());
         }
-        stack.set_node_network(name, NodeNetwork::None);
-        stack.set_container_label(name, NETWORK_OF, &format!("{OWN}{owner}"));
-        // The node waits for the owner, also after a restart. So both services can be created at
-        // once, and the scheduler knows the data of both when it chooses their node.
-        if needs.iter().any(|need| need.service == owner && need.condition == Condition::Healthy) {
-            stack.set_container_label(name, NETWORK_WAIT, "healthy");
+        let template = own.task_template.get_or_insert_default();
+        let target = Some(network.as_str().to_owned());
+        template.networks =
+            Some(vec![docker::NetworkAttachmentConfig { target, ..Default::default() }]);
+        if network == NodeNetwork::None {
+            name_owner(template.container_spec.get_or_insert_default(), owner, needs);
+        }
+        stack.services.insert(owner.to_owned(), json!(of_owner));
+        stack.services.insert(name.to_owned(), json!(own));
+        stack.dropped_by_docker.push(format!("services.{name}.network_mode"));
+        if network == NodeNetwork::Host {
+            return Ok(());
         }
         needs.retain(|need| need.service != owner);
         needs.push(Need {
@@ -172,6 +166,16 @@ impl Definitions<'_> {
             Ok(given) if !given.is_empty() => vec![given],
             _ => vec![format!("{project}-{service}-1"), format!("{project}_{service}_1")],
         }
+    }
+}
+
+/// The node waits for the owner, also after a restart. So both services can be created at once, and
+/// the scheduler knows the data of both when it chooses their node.
+fn name_owner(container: &mut docker::TaskSpecContainerSpec, owner: &str, needs: &[Need]) {
+    let labels = container.labels.get_or_insert_default();
+    labels.insert(NETWORK_OF.to_owned(), format!("{OWN}{owner}"));
+    if needs.iter().any(|need| need.service == owner && need.condition == Condition::Healthy) {
+        labels.insert(NETWORK_WAIT.to_owned(), "healthy".to_owned());
     }
 }
 

@@ -30,6 +30,19 @@ fn read_all(text: &str) -> Result<(Stack, Vec<String>), String> {
     read(text, "/srv/shop", &files, &variable)
 }
 
+/// The named stack as the API receives it.
+fn requests(stack: Stack, name: &str) -> Stack {
+    let typed = stack.clone().typed(name).unwrap();
+    let services = typed.services.iter().map(|(key, service)| (key, &service.spec));
+    let requests = json!({
+        "Services": BTreeMap::from_iter(services),
+        "Networks": typed.networks,
+        "Configs": typed.configs,
+        "Secrets": typed.secrets,
+    });
+    Stack { order: stack.order, ..serde_json::from_value(requests).unwrap() }
+}
+
 /// A file with most of what stack files have.
 const SHOP: &str = r#"
 version: "3.8"
@@ -92,7 +105,7 @@ fn a_stack_file_becomes_requests_to_the_api() {
         restarts: false,
     };
     assert_eq!(stack.order, [("db".to_owned(), vec![]), ("web".to_owned(), vec![db])]);
-    let stack = stack.named("shop");
+    let stack = requests(stack, "shop");
     let second = 1_000_000_000_u64;
     assert_eq!(
         stack.services["web"],
@@ -205,7 +218,7 @@ volumes: { old: { external: true } }
 "#;
     let (stack, ignored) = read_all(text).unwrap();
     assert!(ignored.is_empty(), "{ignored:?}");
-    let stack = stack.named("shop");
+    let stack = requests(stack, "shop");
     assert_eq!(stack.networks.keys().collect::<Vec<_>>(), ["default"]);
     let template = &stack.services["web"]["TaskTemplate"];
     let policy = json!({ "Condition": "on-failure", "MaxAttempts": 3 });

@@ -43,7 +43,7 @@ fn with_client(keys: &str) -> Result<Stack, String> {
   first: {{ image: i, network_mode: 'service:vpn' }}
   client: {{ image: i, {keys} }}"
     );
-    Ok(read_all(&text)?.0.named("s"))
+    Ok(requests(read_all(&text)?.0, "s"))
 }
 
 #[test]

@@ -19,13 +19,13 @@ const DOCKERS: &str = r#"{
 #[test]
 fn a_bundle_of_docker_1_12_becomes_a_stack() {
     let bundle: Bundle = serde_json::from_str(DOCKERS).unwrap();
-    let stack = bundle.into_stack().unwrap().named("shop");
-    let web = &stack.services["web"];
+    let stack = bundle.into_stack().unwrap().typed("shop").unwrap();
+    let web = json!(stack.services["web"].spec);
     let container = &web["TaskTemplate"]["ContainerSpec"];
     assert_eq!((&container["Image"], &container["User"]), (&json!("web@sha256:ab"), &json!("www")));
     assert_eq!(web["TaskTemplate"]["Networks"][0]["Target"], "shop_default");
     assert_eq!(web["EndpointSpec"]["Ports"], json!([{ "TargetPort": 80, "Protocol": "tcp" }]));
-    assert_eq!(stack.networks["default"]["Name"], "shop_default");
+    assert_eq!(stack.networks["default"].name, "shop_default");
 }
 
 #[test]
