@@ -104,3 +104,32 @@ fn an_override_file_is_applied_or_reported() {
     let (done, _, errors) = outcome(&server, &[&deploy[..], &["-c", &second]].concat());
     assert!(done && !errors.contains("not applied"), "{errors}");
 }
+
+#[test]
+fn a_deployment_prints_dockers_lines_and_ends_with_warnings_services_and_data() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yml").display().to_string();
+    let text = "
+services:
+  a.b: { image: a, dns_search: '', ports: ['8080:80'], labels: [shoal.http.host=a.example] }
+  db: { image: a, dns: [''], volumes: ['data:/data'] }
+volumes: { data: }";
+    fs::write(&file, text).unwrap();
+    let deploy = ["stack", "deploy", "--resolve-image=never", "-c", &file, "s"];
+    for (step, data) in
+        [("Creating service s_db\n", "new"), ("Updating service s_db (id: ", "kept")]
+    {
+        let (done, printed, errors) = outcome(&server, &deploy);
+        let warning = "Warning: services.a.b.dns_search, services.db.dns: an empty entry";
+        assert!(done && errors.contains(warning), "{errors}");
+        assert!(printed.contains(step) && !printed.contains('\x1b'), "{printed}");
+        let row = |name: &str| {
+            let line = printed.lines().find(|line| line.starts_with(name)).expect(name);
+            Vec::from_iter(line.split_whitespace())
+        };
+        let node = ok(&server, &["service", "ps", "--format", "{{.Node}}", "s_a.b"]);
+        assert_eq!(row("s_a.b ")[1..], ["converged", node.trim(), "*:8080->80/tcp,", "a.example"]);
+        assert_eq!(row("s_data ")[1], data, "{printed}");
+    }
+}

@@ -140,7 +140,12 @@ impl Rollout<'_> {
                 continue;
             }
             if service.action == Action::Keep {
-                output.service_step(name, format!("Service {name} is up to date"));
+                // Scripts for Docker's client take each service's name and ID from this line.
+                let id = &cluster.services[name].id;
+                output.service_step(
+                    name,
+                    format!("Updating service {name} (id: {id}): it is up to date"),
+                );
                 if self.view.is_none() {
                     self.view = Some(View::fetch(self.deployment).await?);
                 }
