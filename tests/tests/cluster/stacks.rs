@@ -1,5 +1,6 @@
 //! `shoal stack` with files as Compose takes them.
 
+mod history;
 mod names;
 
 use crate::fixture::cluster;

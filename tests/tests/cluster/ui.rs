@@ -251,6 +251,8 @@ fn the_views_show_the_healthy_shop(browser: &mut Browser) {
         ("schedules", "cell('schedules', 'shop_report', 'Next run').startsWith('in ')"),
         ("stacks", "cell('stacks', 'shop', 'Tasks') === '5/5'"),
         ("stack/shop", "line('shop_buyer', 'shop_web').textContent.includes('http')"),
+        ("stack/shop", "cell('history', '1', 'Result') === 'succeeded'"),
+        ("revision/shop/1", "cell('revision', 'db', 'Data').includes('shop_rows')"),
         ("overview", "line('shop_web', 'shop_db').textContent.includes('tcp 5432')"),
         ("overview", "line('shop_pool', 'shop_db').textContent.includes('1 open')"),
         ("overview", "!isRed(box('shop_db'), 'fill') && !all('#causes').length"),
