@@ -209,10 +209,22 @@ configs: { page: { file: page } }
         assert_eq!(shown.contains("replaces edited_app.1@"), tasks() != before, "{text}: {shown}");
     }
     assert_eq!(stack.in_task("edited_app", "cat /run/secrets/key /page"), "k3p2");
-    assert_eq!(stack.has("secret"), "edited_key.v2 edited_key.v3");
-    assert_eq!(stack.has("config"), "edited_page.v2");
+    assert_eq!(stack.has("secret"), "edited_key edited_key.v2 edited_key.v3");
+    assert_eq!(stack.has("config"), "edited_page edited_page.v2");
     stack.shoal("service rollback edited_app");
     assert_eq!(stack.in_task("edited_app", "cat /run/secrets/key"), "k2");
+
+    stack.shoal("stack rollback edited 1");
+    assert_eq!(stack.in_task("edited_app", "cat /run/secrets/key /page"), "k1p1");
+    for release in 0..shoal_model::stacks::MAX_REVISIONS {
+        stack.write(
+            "more.yml",
+            &format!("services: {{ app: {{ deploy: {{ labels: [a={release}] }} }} }}"),
+        );
+        stack.deploy(&["-c", &more]).unwrap();
+    }
+    assert_eq!(stack.has("secret"), "edited_key.v3", "versions expire with their revisions");
+    assert_eq!(stack.has("config"), "edited_page.v2");
 }
 
 #[test]

@@ -32,6 +32,8 @@ mod request;
 mod revisions;
 mod routes;
 mod spec;
+#[cfg(test)]
+mod tests;
 mod versions;
 
 pub use cluster::{Cluster, LiveService, LiveTask, StoredFile};

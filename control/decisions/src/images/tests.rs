@@ -40,6 +40,17 @@ fn has(all: &mut ImageDirectory, node: &str, image: HeldImage) {
 }
 
 #[test]
+fn a_deployment_keeps_a_newer_image_whose_manager_is_down() {
+    let mut all = directory(2);
+    has(&mut all, "n0", image("old", WEB, 1));
+    has(&mut all, "n1", image("new", WEB, 2));
+    assert_eq!(all.successor(WEB, Some("new")), Some("new"));
+    assert_eq!(all.successor(WEB, Some("old")), Some("old"), "a worker's tag does not count");
+    has(&mut all, "n0", image("newest", WEB, 3));
+    assert_eq!(all.successor(WEB, Some("new")), Some("newest"));
+}
+
+#[test]
 fn the_newest_load_on_a_manager_wins_and_a_worker_s_tag_does_not_count() {
     let mut all = directory(4);
     all.handle_join("n1", true);

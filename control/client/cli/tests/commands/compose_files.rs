@@ -133,3 +133,17 @@ volumes: { data: }";
         assert_eq!(row("s_data ")[1], data, "{printed}");
     }
 }
+
+#[test]
+fn an_existing_network_follows_the_attachable_key() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yml").display().to_string();
+    for wanted in ["false", "true", "false"] {
+        let networks = format!("networks: {{ default: {{ attachable: {wanted} }} }}");
+        fs::write(&file, format!("services: {{ app: {{ image: app }} }}\n{networks}")).unwrap();
+        ok(&server, &["stack", "deploy", "--resolve-image=never", "-d", "-c", &file, "shop"]);
+        let shown = ok(&server, &["network", "inspect", "-f", "{{.Attachable}}", "shop_default"]);
+        assert_eq!(shown.trim(), wanted);
+    }
+}

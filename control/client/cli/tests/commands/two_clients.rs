@@ -1,11 +1,11 @@
 //! `docker` and this command line pin images alike, and take turns without replacing tasks.
-use crate::fixture::{ok, shoal, text};
+use crate::fixture::{SHOAL, ok, shoal, text};
 use serde_json::json;
 use shoal_api::{memory::MemorySwarm, testserver::TestServer};
 use shoal_images::testimage::parts;
 use shoal_registry::testregistry::{Options, TestRegistry};
 use shoal_test_support::eventually;
-use std::fs;
+use std::{fs, process::Command};
 
 const GZIP: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 
@@ -132,4 +132,34 @@ fn an_unchanged_tag_keeps_its_digest_and_tasks_while_the_registry_is_down() {
     let output = shoal(&server, &["service", "update", "-d", "--image", &other, "s_web"], b"");
     assert!(text(&output.stderr).contains("Connection refused"));
     assert!(!template().contains("@sha256:"), "another tag does not inherit the digest");
+}
+
+#[test]
+fn a_repeated_deployment_leaves_the_earlier_release_to_roll_back_to() {
+    let registry = TestRegistry::start(Options::default()).unwrap();
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("stack.yml").display().to_string();
+    fs::write(&file, format!("services:\n  web:\n    image: {}/web\n", registry.name())).unwrap();
+    let deploy = |login: &str| {
+        let mut command = Command::new(SHOAL);
+        let logins = json!({ "auths": { registry.name(): { "auth": login } } });
+        command.env("SHOAL_HOST", server.host()).env("DOCKER_AUTH_CONFIG", logins.to_string());
+        command.args(["stack", "deploy", "-d", "--with-registry-auth", "-c", &file, "s"]);
+        let done = command.output().unwrap();
+        assert!(done.status.success(), "{}", text(&done.stderr));
+        text(&done.stdout)
+    };
+    let format = "{{.Spec.TaskTemplate.ContainerSpec.Image}}";
+    let image = || ok(&server, &["service", "inspect", "-f", format, "s_web"]);
+    push(&registry, "1");
+    deploy("YTpi");
+    let first = image();
+    push(&registry, "2");
+    deploy("YTpi");
+    assert_ne!(image(), first);
+    assert!(deploy("YTpi").contains("up to date"));
+    assert!(!deploy("YTpj").contains("up to date"), "a new login is stored");
+    ok(&server, &["service", "rollback", "-d", "s_web"]);
+    assert_eq!(image(), first);
 }

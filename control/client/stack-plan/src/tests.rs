@@ -1,0 +1,2 @@
+//! Tests that drive the whole planner.
+mod steps;
