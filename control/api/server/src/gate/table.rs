@@ -148,6 +148,7 @@ pub(crate) const ROUTES: &[Route] = &[
     route("POST /shoal/binds/seed-preview", Deployers, Nothing, AsItIs),
     route("POST /shoal/image-copies/{*}", Deployers, Image, All),
     route("GET /shoal/image-ports/{*}", Deployers, RunnableImage, AsItIs),
+    route("GET /shoal/image-presence/{*}", Deployers, RunnableImage, AsItIs),
     route("GET /distribution/{*}/json", Deployers, Nothing, All),
     route("GET /volumes", ReadOnlySocket, Nothing, All),
     route("GET /volumes/{*}", ReadOnlySocket, Nothing, All),

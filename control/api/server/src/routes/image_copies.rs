@@ -1,6 +1,11 @@
 //! Images that no registry has: the layers that this node lacks, and copies on other managers. Not part
 //! of Docker's API.
-use super::{done, images::blocking, methods::post, ok};
+use super::{
+    done,
+    images::blocking,
+    methods::{get, post},
+    ok,
+};
 use crate::{
     cluster::{Cluster, NodeApis},
     context::ApiContext,
@@ -29,6 +34,7 @@ pub(super) fn routes() -> Router<ApiContext> {
     Router::new()
         .route("/shoal/layers/missing", post(missing))
         .route("/shoal/image-copies/{*name}", post(copy))
+        .route("/shoal/image-presence/{*name}", get(is_present))
         .route(&format!("{FETCHES}/{{*name}}"), post(fetch))
 }
 
@@ -40,6 +46,22 @@ async fn missing(State(ctx): State<ApiContext>, body: Body) -> Answer {
         Ok(layers)
     });
     Ok(ok(json!(lacking.await?)))
+}
+
+/// Whether this node, or another one that responds, has an image.
+async fn is_present(
+    State(ctx): State<ApiContext>,
+    cluster: Option<Extension<Cluster>>,
+    Path(name): Path<String>,
+) -> Answer {
+    // The name becomes part of a path.
+    Reference::parse(&name)?;
+    let path = format!("/images/{name}/json");
+    let is_here = blocking(&ctx, move |images| Ok(images.resolve(&name).is_ok())).await?;
+    let Some(cluster) = cluster.filter(|_| !is_here) else { return Ok(ok(json!(is_here))) };
+    let nodes = ctx.read(|state| Vec::from_iter(state.nodes.values().cloned()))?;
+    let responses = cluster.get_each(&nodes, &path).await;
+    Ok(ok(json!(responses.iter().any(Result::is_ok))))
 }
 
 async fn copy(

@@ -11,12 +11,11 @@ use crate::{
     commands::pin,
     credentials::Credentials,
     error::{CliError, CliResult},
-    text::{at, escape},
+    text::escape,
 };
-use serde_json::Value;
 use shoal_common::short_id;
 use shoal_model::{binds::FilesImage, stacks::RevisionNumber};
-use shoal_stack_plan::{Action, Lookup, Request, Spec as _};
+use shoal_stack_plan::{Action, Lookup, Request, Spec as _, Step};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An image that a rollback needs.
@@ -87,13 +86,8 @@ async fn check_images(
     number: RevisionNumber,
 ) -> CliResult<()> {
     let Deployment { client, stack, .. } = deployment;
-    let mut holders = vec![client.clone()];
-    let nodes: Vec<Value> = client.get("/nodes").await?;
-    for node in nodes.iter().filter(|node| at(node, "/Status/State") == "ready") {
-        holders.push(client.at_node(at(node, "/ID"))?);
-    }
     let needed = needed_images(prepared);
-    let searches = needed.keys().map(|image| image.problem(deployment, &holders));
+    let searches = needed.keys().map(|image| image.problem(client));
     let problems = facts::concurrently(Vec::from_iter(searches)).await?;
     let lines = needed.values().zip(problems).filter_map(|(services, problem)| {
         Some(format!("  {}: {}\n", services.join(", "), problem?))
@@ -114,16 +108,22 @@ fn needed_images(prepared: &Prepared) -> BTreeMap<Needed<'_>, Vec<&str>> {
     let mounts = cluster.services.values().flat_map(|live| live.spec.mounts());
     let mut known = BTreeSet::from_iter(mounts.filter_map(FilesImage::named_by));
     known.extend(cluster.survey.files.iter().map(String::as_str));
+    // The leader has found all other loaded images.
+    let untagged = BTreeSet::from_iter(plan.steps.iter().filter_map(|step| match step {
+        Step::NameImage { id, .. } => Some(id.as_str()),
+        _ => None,
+    }));
     let mut needed: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for service in plan.services.iter().filter(|service| service.action != Action::Keep) {
         let spec = &service.spec;
         let mut add = |image| needed.entry(image).or_default().push(spec.name());
-        if cluster.services.get(spec.name()).is_none_or(|live| live.spec.image() != spec.image()) {
-            let name = request.stack.services[&service.key].spec.image();
-            add(service
-                .image_id
-                .as_deref()
-                .map_or(Needed::Named(name), |id| Needed::Loaded { name, id }));
+        let name = request.stack.services[&service.key].spec.image();
+        let is_running =
+            cluster.services.get(spec.name()).is_some_and(|live| live.spec.image() == name);
+        match service.image_id.as_deref() {
+            Some(id) if untagged.contains(id) => add(Needed::Loaded { name, id }),
+            None if !is_running => add(Needed::Named(name)),
+            _ => {}
         }
         for mount in spec.mounts() {
             let unknown = FilesImage::named_by(mount).filter(|name| !known.contains(name));
@@ -138,28 +138,27 @@ fn needed_images(prepared: &Prepared) -> BTreeMap<Needed<'_>, Vec<&str>> {
 }
 
 impl Needed<'_> {
-    /// `None` unless the image is known to be gone. `holders` talk to the nodes that are ready.
-    async fn problem(
-        &self,
-        deployment: &Deployment<'_>,
-        holders: &[Client],
-    ) -> CliResult<Option<String>> {
-        let client = &deployment.client;
+    /// `None` if the image is available.
+    async fn problem(&self, client: &Client) -> CliResult<Option<String>> {
         let reference = match self {
             Needed::Named(name) => (*name).to_owned(),
-            Needed::Loaded { name, id } if name.ends_with(short_id(id)) => (*name).to_owned(),
+            // A deployer may have written the revision, and must not get another stack's image by name.
+            Needed::Loaded { id, .. } if !is_image_id(id) => {
+                return Ok(Some(format!("{id:?} is not the ID of an image")));
+            }
             Needed::Loaded { id, .. } => (*id).to_owned(),
             Needed::Files { image, .. } => image.to_string(),
         };
-        let mut is_hidden = false;
-        for holder in holders {
-            match holder.get::<Value>(&format!("/images/{}/json", escape(&reference))).await {
-                Ok(_) => return Ok(None),
-                // A token sees only the images that are named after its stacks.
-                Err(CliError::Daemon { status: 403, .. }) => is_hidden = true,
-                Err(CliError::Daemon { .. }) => {}
-                Err(error) => return Err(error),
+        match (client.get(&format!("/shoal/image-presence/{}", escape(&reference))).await, self) {
+            (Ok(true), _) => return Ok(None),
+            (Ok(false), _) => {}
+            (Err(CliError::Daemon { status: 403, .. }), Needed::Loaded { name, id }) => {
+                return Ok(Some(format!(
+                    "no manager has the image {} as {name}, and only an admin can look for it by its ID",
+                    short_id(id)
+                )));
             }
+            (Err(error), _) => return Err(error),
         }
         let problem = match self {
             Needed::Named(name) => {
@@ -173,10 +172,6 @@ impl Needed<'_> {
                     "the image {name} was found on no ready node, and the registry lookup failed: {cause}"
                 )
             }
-            Needed::Loaded { .. } if is_hidden => {
-                // The first step of the plan fails if the tag no longer refers to this image.
-                return Ok(None);
-            }
             Needed::Loaded { name, id } => {
                 format!("the image {name} ({}) is gone: no ready node has it", short_id(id))
             }
@@ -186,4 +181,9 @@ impl Needed<'_> {
         };
         Ok(Some(problem))
     }
+}
+
+fn is_image_id(text: &str) -> bool {
+    text.strip_prefix("sha256:")
+        .is_some_and(|digits| hex::decode_to_slice(digits, &mut [0; 32]).is_ok())
 }
