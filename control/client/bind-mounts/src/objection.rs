@@ -71,6 +71,10 @@ impl Remedy {
         Remedy { intention, steps: vec![step], flag: None }
     }
 
+    pub(crate) fn prune() -> Remedy {
+        Remedy::flag("To remove the former service first, and keep its data", "--prune".to_owned())
+    }
+
     pub(crate) fn leave(data: &str) -> Remedy {
         let intention = "To go on without that data, which is not deleted";
         Remedy::flag(intention, format!("--leave-data {}", quoted(data)))

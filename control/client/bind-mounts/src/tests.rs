@@ -1,6 +1,8 @@
+mod rules;
+
 use crate::*;
 use serde_json::{Value, json};
-use shoal_files::{FileIdentity, PathKind, PathReport};
+use shoal_files::{FileIdentity, MergeSummary, PathKind, PathReport};
 use shoal_labels::{ANONYMOUS, BIND_PATHS, BINDS, FIRST_NODE};
 use shoal_model::binds::FilesImage;
 use std::{collections::BTreeMap, error::Error};
@@ -16,11 +18,23 @@ struct Case {
 }
 
 #[derive(Default)]
-struct Local(BTreeMap<String, PathKind>);
+struct Local {
+    kinds: BTreeMap<String, PathKind>,
+    /// The result of every comparison.
+    difference: MergeSummary,
+}
 
 impl Project for Local {
     fn kind(&self, path: &str) -> PathKind {
-        self.0.get(path).copied().unwrap_or_default()
+        self.kinds.get(path).copied().unwrap_or_default()
+    }
+
+    fn compare(&mut self, _: &Comparison) -> Result<MergeSummary, NotCompared> {
+        Ok(self.difference.clone())
+    }
+
+    fn is_fresh_checkout(&self, _: &str, lacking: &[String]) -> bool {
+        lacking.iter().any(|file| file.ends_with(".key"))
     }
 
     fn pack(&mut self, path: &str, _: &str) -> Result<Packed, Box<dyn Error>> {
@@ -284,7 +298,7 @@ fn members_that_are_pinned_apart_each_keep_their_own_directory() {
 #[test]
 fn unsendable_files_are_only_accepted_for_a_task_that_runs_beside_them() {
     let mut case = Case::on_n2();
-    case.local.0.insert("/srv/shop/media".into(), PathKind::Special);
+    case.local.kinds.insert("/srv/shop/media".into(), PathKind::Special);
     case.service("player", &["./media:/m:ro", "./data:/d"]);
     assert_eq!(mounted(&case.plan().unwrap(), "player", "/m")[0]["Type"], "bind");
     case.service("web", &["./media:/m:ro"]);
@@ -319,6 +333,8 @@ fn another_path_within_the_project_is_not_taken_for_another_checkout() {
     case.service("db", &["./data:/d"]);
     case.runs("n2", "./old/data:/d");
     case.has("n2", "/srv/shop/old/data", "rows");
+    assert!(matches!(case.plan(), Err(PlanError::Stopped(_))));
+    case.stack.consents.leave_data.push("./old/data".into());
     assert_eq!(kept(&case.plan().unwrap()), ["/srv/shop/data@n2"]);
 }
 

@@ -1,2 +1,3 @@
 //! Tests that drive the whole planner.
+mod edits;
 mod steps;

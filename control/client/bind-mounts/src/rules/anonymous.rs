@@ -142,11 +142,7 @@ impl<'a> Guard<'a> {
                     "{name} would write the anonymous volumes of {}, which is no longer in the file",
                     orphan.name
                 );
-                self.object(
-                    Rule::SecondWriter,
-                    danger,
-                    vec![self.prune(&orphan.name), Remedy::leave(&all)],
-                );
+                self.object(Rule::SecondWriter, danger, vec![Remedy::prune(), Remedy::leave(&all)]);
             }
             _ => {}
         }

@@ -149,7 +149,7 @@ impl<'a> Guard<'a> {
         let mut remedies = Vec::new();
         let other = match writer {
             Writer::Orphan(former) => {
-                remedies.push(self.prune(&former.record.service));
+                remedies.push(Remedy::prune());
                 format!("the orphaned service {}", former.record.service)
             }
             Writer::Neighbour(neighbour) => {
@@ -190,14 +190,6 @@ impl<'a> Guard<'a> {
             format!("--share-data {}", record.data.quoted()),
         ));
         self.object(Rule::SecondWriter, danger, remedies);
-    }
-
-    pub(super) fn prune(&self, orphan: &str) -> Remedy {
-        let intention = "To remove the former service first, and keep its data";
-        if self.facts.stack.is_rollback {
-            return Remedy::step(intention, format!("shoal service rm {orphan}"));
-        }
-        Remedy::flag(intention, "--prune".to_owned())
     }
 }
 

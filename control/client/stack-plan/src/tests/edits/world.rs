@@ -1,0 +1,382 @@
+//! A cluster's real state, with models of its disks and its scheduler.
+use crate::{Cluster, LiveService, Plan, Request, Spec as _, Step};
+use shoal_bind_mounts::{Claim, NodeId, NodeSurvey, ServiceSurvey, Survey};
+use shoal_decisions::{
+    conversion::{self, ConvertError},
+    protection::{self, Omission},
+};
+use shoal_files::{FileIdentity, PathKind, PathReport, SentFiles, Tree};
+use shoal_labels::{BIND_PATHS, FIRST_NODE};
+use shoal_model::{
+    Availability, Change, DataFormat, Meta, Mode, Node, NodeDescription, NodeOverlay, NodeState,
+    NodeStatus, Object, ObjectKind, Role, Service, State, Timestamp, VolumeClaim,
+    binds::{FilesImage, seed_of},
+    data::{AnonymousOwner, ConversionStep, ConvertRequest, DataId},
+    docker::{MountType, ServiceSpec},
+    stacks::{
+        HISTORIES, History, Origin, Outcome, Outline, Revision, RevisionNumber, USES, Uses,
+        services_of,
+    },
+};
+use std::collections::BTreeMap;
+
+pub(super) const PROJECT_NODE: &str = "n1";
+const NODES: [&str; 3] = [PROJECT_NODE, "n2", "n3"];
+
+/// A volume or path on one node.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Place {
+    node: String,
+    pub(super) name: String,
+}
+
+#[derive(Clone)]
+pub(super) struct Stored {
+    pub(super) files: Tree,
+    pub(super) sent: SentFiles,
+}
+
+#[derive(Default)]
+pub(super) struct World {
+    pub(super) state: State,
+    pub(super) disks: BTreeMap<Place, Stored>,
+    /// Project files by their image's id.
+    pub(super) images: BTreeMap<String, Tree>,
+    /// What each service's running tasks write.
+    pub(super) running: BTreeMap<String, Vec<Place>>,
+    pub(super) revisions: BTreeMap<String, Vec<Revision>>,
+    /// The project's directory on its node.
+    pub(super) directory: String,
+}
+
+impl Place {
+    pub(super) fn new(node: &str, name: &str) -> Place {
+        Place { node: node.into(), name: name.into() }
+    }
+}
+
+impl World {
+    pub(super) fn new() -> World {
+        let mut world = World { directory: "/srv/first".into(), ..World::default() };
+        world.apply(vec![world.state.migration(DataFormat::V7)]);
+        world.apply(NODES.map(|id| Change::Put(Object::Node(node(id).into()))).into());
+        world
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp(self.state.version.cast_signed())
+    }
+
+    fn apply(&mut self, changes: Vec<Change>) {
+        self.state.apply(self.state.version + 1, self.now(), changes).unwrap();
+    }
+
+    pub(super) fn files(&self, place: &Place) -> Option<&Tree> {
+        self.disks.get(place).map(|stored| &stored.files)
+    }
+
+    /// Running containers keep the directories that they have mounted.
+    pub(super) fn move_directory(&mut self) {
+        let new = format!("/srv/moved{}", self.state.version);
+        let old = std::mem::replace(&mut self.directory, new.clone());
+        let moved = |place: &Place| Place::new(&place.node, &place.name.replace(&old, &new));
+        self.disks =
+            self.disks.iter().map(|(place, stored)| (moved(place), stored.clone())).collect();
+        self.running.values_mut().flatten().for_each(|place| *place = moved(place));
+    }
+
+    pub(super) fn cluster(&self, request: &Request) -> Cluster {
+        let mut cluster = Cluster::default();
+        for service in services_of(&self.state, &request.stack.name) {
+            let live = LiveService {
+                id: service.id.clone(),
+                created: Some(service.meta.created),
+                spec: service.spec.clone(),
+                ..LiveService::default()
+            };
+            cluster.services.insert(service.name().to_owned(), live);
+        }
+        let mut asked = request.survey_request(&cluster);
+        let mut survey = Survey::of_history(&self.state, &mut asked, &|_| true).unwrap();
+        survey.manager = NodeId(PROJECT_NODE.into());
+        let prefix = format!("{}_", asked.stack);
+        let wanted = asked.data();
+        let concerns = |name: &str| wanted.meets(name) || name.starts_with(&prefix);
+        for node in self.state.nodes.values() {
+            let id = NodeId(node.id.clone());
+            let look =
+                |name: &String| (name.clone(), report(self.files(&Place::new(&node.id, name))));
+            let mut found = NodeSurvey {
+                hostname: node.id.clone(),
+                is_available: true,
+                ..NodeSurvey::default()
+            };
+            found.paths.extend(asked.paths.iter().map(look));
+            if let Some(directory) =
+                found.paths.get_mut(&self.directory).filter(|_| node.id == PROJECT_NODE)
+            {
+                *directory = PathReport {
+                    kind: PathKind::Directory,
+                    identity: Some(identity()),
+                    ..PathReport::default()
+                };
+            }
+            for name in node
+                .description
+                .iter()
+                .flat_map(|description| &description.volumes)
+                .filter(|name| concerns(name))
+            {
+                survey.copies.entry(name.clone()).or_default().insert(id.clone());
+                found.volumes.extend(asked.wants_engines.then(|| look(name)));
+            }
+            survey.claims.extend(
+                node.volume_claims.iter().filter(|claim| concerns(&claim.volume)).map(|claim| {
+                    Claim {
+                        name: claim.volume.clone(),
+                        node: Some(id.clone()),
+                        hostname: node.id.clone(),
+                        service: claim.service.clone(),
+                        is_in_use: self.state.service_named(&claim.service).is_some(),
+                    }
+                }),
+            );
+            survey.nodes.insert(id, found);
+        }
+        for name in asked.services.into_keys() {
+            let running = self
+                .running
+                .get(&name)
+                .into_iter()
+                .flatten()
+                .map(|place| NodeId(place.node.clone()))
+                .collect();
+            survey.services.insert(
+                name,
+                ServiceSurvey { suitable: survey.nodes.keys().cloned().collect(), running },
+            );
+        }
+        Cluster { survey, ..cluster }
+    }
+
+    pub(super) fn execute(&mut self, request: &Request, plan: &Plan) {
+        for keep in &plan.data.paths {
+            self.create(&Place::new(&keep.node.0, &keep.path), keep.choose.then_some(""));
+        }
+        for (volume, seed) in &plan.data.seeds {
+            for node in &seed.nodes {
+                self.create(&Place::new(&node.0, volume), None).sent.settle(&seed.settlement);
+            }
+        }
+        for step in &plan.steps {
+            if let Step::RemoveService { name, .. } = step {
+                self.remove(name);
+            }
+        }
+        plan.services.iter().for_each(|service| self.put(service.spec.clone()));
+        self.record(request, plan);
+    }
+
+    fn record(&mut self, request: &Request, plan: &Plan) {
+        let stack = &request.stack.name;
+        let mut history: History = HISTORIES.get(&self.state, stack).unwrap().unwrap_or_default();
+        let number = RevisionNumber(history.revisions.len() as u64 + 1);
+        let origin = Origin {
+            project: request.stack.compose_name.clone(),
+            directory: request.directory.clone(),
+            ..Origin::default()
+        };
+        let outline: Revision<Outline> = Revision {
+            number,
+            origin,
+            finished: Some(self.now()),
+            outcome: Outcome::Succeeded,
+            ..Revision::default()
+        };
+        history.revisions.push(outline.clone());
+        let revision = outline.with_content(plan.content());
+        let uses = serde_json::to_vec(&Uses::of(&revision.content)).unwrap();
+        self.apply(USES.put(&self.state, stack, number, &uses).unwrap());
+        self.apply(HISTORIES.put(&self.state, stack, &history).unwrap());
+        self.revisions.entry(stack.clone()).or_default().push(revision);
+    }
+
+    /// Creates or updates a service as the leader does, and starts its tasks.
+    pub(super) fn put(&mut self, mut spec: ServiceSpec) {
+        let present = self.state.service_named(spec.name()).cloned();
+        protection::carry(
+            &self.state,
+            present.as_ref().map(|service| &service.spec),
+            &mut spec,
+            Omission::Keeps,
+        )
+        .unwrap();
+        let service = match &present {
+            Some(present) => Service { spec, ..present.clone() },
+            None => Service::new(format!("s{}", self.state.version), spec, self.now()),
+        };
+        let mut changes = Vec::from_iter(
+            present
+                .iter()
+                .flat_map(|present| protection::after_update(&self.state, present, &service)),
+        );
+        changes.push(Change::Put(Object::Service(service.clone().into())));
+        self.apply(changes);
+        self.start(&service);
+        self.apply(protection::plan(&self.state, &Default::default()));
+    }
+
+    /// A task goes to its data only if the specification makes the real scheduler do so.
+    fn start(&mut self, service: &Service) {
+        let Mode::Replicated { replicas } = service.mode() else { panic!("not replicated") };
+        let mount =
+            service.spec.mounts().iter().find(|mount| mount.typ != Some(MountType::IMAGE)).unwrap();
+        let data = DataId::of_mount(mount).unwrap_or_else(|| {
+            AnonymousOwner::kept_by(service).unwrap().volume(1, mount.target.as_ref().unwrap())
+        });
+        let follows = match &data {
+            DataId::HostPath(path) => {
+                service.spec.label(BIND_PATHS).is_some_and(|paths| paths.contains(path))
+            }
+            DataId::Volume(_) => replicas == 1,
+            DataId::ProjectFiles(_) | DataId::Anonymous(_) => true,
+        };
+        let claimed = self
+            .state
+            .nodes
+            .values()
+            .find(|node| node.volume_claims.iter().any(|claim| claim.volume == *data));
+        let holder = claimed.or(self.state.nodes.values().find(|node| node.has_volume(&data)));
+        let any = NODES[self.state.version as usize % NODES.len()];
+        let home = holder
+            .map(|node| node.id.as_str())
+            .or(service.spec.label(FIRST_NODE))
+            .unwrap_or(any)
+            .to_owned();
+        let mut places = Vec::new();
+        for other in &NODES[..replicas as usize] {
+            let place = Place::new(if follows { &home } else { other }, &data);
+            let seed = seed_of(mount)
+                .and_then(FilesImage::parse)
+                .map(|seed| (self.images[&seed.id].clone(), seed.id));
+            let is_claimed = follows && !matches!(data, DataId::Anonymous(_));
+            let stored = self.create(&place, is_claimed.then_some(service.name()));
+            if let Some((tree, id)) = seed {
+                stored.sent.merge_list(&id, &tree, &mut stored.files).unwrap();
+            }
+            places.push(place);
+        }
+        self.running.insert(service.name().to_owned(), places);
+    }
+
+    /// Creates the data if it is missing, and lets its node report it.
+    pub(super) fn create(&mut self, place: &Place, claimant: Option<&str>) -> &mut Stored {
+        let mut node = self.state.nodes[&*place.node].clone();
+        let volumes = &mut node.description.as_mut().unwrap().volumes;
+        if let Err(index) = volumes.binary_search(&place.name) {
+            volumes.insert(index, place.name.clone());
+        }
+        let claims = &mut node.volume_claims;
+        if let Some(service) = claimant
+            && !claims.iter().any(|claim| claim.volume == place.name && claim.service == service)
+        {
+            let generation = claims
+                .iter()
+                .find(|claim| claim.volume == place.name)
+                .map_or(0, |claim| claim.generation);
+            claims.push(VolumeClaim {
+                volume: place.name.clone(),
+                service: service.into(),
+                since: self.state.version,
+                seen: true,
+                removed_node: String::new(),
+                generation,
+            });
+            claims.sort();
+        }
+        self.apply(vec![Change::Put(Object::Node(node.into()))]);
+        self.disks.entry(place.clone()).or_insert_with(|| Stored {
+            files: Tree::empty_directory(),
+            sent: SentFiles::default(),
+        })
+    }
+
+    fn remove(&mut self, name: &str) {
+        let service = self.state.service_named(name).unwrap();
+        let mut changes = protection::before_removal(&self.state, service);
+        changes.push(Change::Delete(ObjectKind::Service, service.id.clone()));
+        self.apply(changes);
+        self.running.remove(name);
+    }
+
+    pub(super) fn remove_stack(&mut self, stack: &str) {
+        let names = Vec::from_iter(
+            services_of(&self.state, stack).map(|service| service.name().to_owned()),
+        );
+        names.iter().for_each(|name| self.remove(name));
+    }
+
+    pub(super) fn convert(&mut self, source: &str, volume: &str) -> Result<(), ConvertError> {
+        let request = ConvertRequest {
+            source: DataId::parse(source),
+            volume: DataId::parse(volume),
+            node: None,
+        };
+        let begun = conversion::step(&self.state, &ConversionStep::Begin(request), self.now())?;
+        if begun.conversion.is_finished {
+            return Ok(());
+        }
+        self.apply(begun.changes);
+        let node = &begun.conversion.node.0;
+        let files = self.disks[&Place::new(node, source)].files.clone();
+        *self.create(&Place::new(node, volume), None) =
+            Stored { files, sent: SentFiles::default() };
+        let finished =
+            conversion::step(&self.state, &ConversionStep::Finish(begun.conversion), self.now())?;
+        self.apply(finished.changes);
+        for name in &finished.conversion.services {
+            self.start(&self.state.service_named(name).unwrap().clone());
+        }
+        Ok(())
+    }
+}
+
+/// Of the project's directory on its node.
+pub(super) fn identity() -> FileIdentity {
+    FileIdentity { boot: PROJECT_NODE.into(), device: 1, inode: 1 }
+}
+
+pub(super) fn report(tree: Option<&Tree>) -> PathReport {
+    let Some(tree) = tree else { return PathReport::default() };
+    PathReport {
+        kind: if tree.is_placeholder() { PathKind::Empty } else { PathKind::Directory },
+        files: Some(tree.filled_files().filter(|path| !path.ends_with("README")).count() as u64),
+        ..PathReport::default()
+    }
+}
+
+fn node(id: &str) -> Node {
+    Node {
+        id: id.to_owned(),
+        meta: Meta::default(),
+        name: String::new(),
+        labels: BTreeMap::new(),
+        role: Role::Worker,
+        availability: Availability::Active,
+        description: Some(NodeDescription {
+            hostname: id.to_owned(),
+            knows_binds: true,
+            knows_data_ids: true,
+            ..NodeDescription::default()
+        }),
+        status: NodeStatus { state: NodeState::Ready, message: String::new(), addr: String::new() },
+        manager_addr: None,
+        overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
+        down_since: None,
+        grace: None,
+        volume_claims: Vec::new(),
+        volume_moves: Vec::new(),
+        attachments: Vec::new(),
+        tls: None,
+    }
+}
