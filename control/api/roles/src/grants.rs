@@ -44,11 +44,23 @@ pub fn grants(
         let used = others.flat_map(|service| mounts(&service.spec)).map(essence);
         all.extend(used.filter(|mount| former.contains(mount)));
     }
-    let is_of_daemon = |path: &str| roots.iter().any(|root| overlap(path, &root.to_string_lossy()));
-    all.retain(|mount| can_pass(stack, mount) && !host_path(mount).is_some_and(is_of_daemon));
+    all.retain(|mount| {
+        can_pass(stack, mount)
+            && application_path(mount).is_none_or(|path| may_lead_to(path, roots))
+    });
     all.sort_by_cached_key(|mount| json!(mount).to_string());
     all.dedup();
     all
+}
+
+/// The host path of a grant, unless it is the time zone.
+pub fn application_path(grant: &Mount) -> Option<&str> {
+    host_path(grant).filter(|path| !TIME_ZONE.contains(path))
+}
+
+/// Whether a granted path may be this path, or a link to it.
+pub fn may_lead_to(path: &str, roots: &[&Path]) -> bool {
+    is_application_path(path) && !roots.iter().any(|root| overlap(path, &root.to_string_lossy()))
 }
 
 impl<'a> Scope<'a> {
@@ -116,7 +128,8 @@ impl<'a> Scope<'a> {
         let detail = if self.is_given(stack, path) { " with this mode and options" } else { "" };
         format!(
             "{refusal}{detail}: use a named volume, or have an admin run `shoal stack deploy` for \
-             {stack} once with this mount, which allows it for the stack's deployers"
+             {stack} once with this mount, which allows it for the stack's deployers \
+             unless it leads to a system path"
         )
     }
 

@@ -18,7 +18,7 @@ mod service;
 mod tokens;
 
 pub use fields::FIELDS;
-pub use grants::grants;
+pub use grants::{application_path, grants, may_lead_to};
 pub use labels::{LabelClass, label_class};
 pub use scope::{STACK_LABEL, Scope};
 pub use tokens::{

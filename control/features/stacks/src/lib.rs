@@ -1,12 +1,13 @@
 //! Stores the last deployments of each stack, and lets one client at a time deploy it.
 //! The daemon registers [`FEATURE`]. This crate must not plan or execute a deployment: the client does.
 //!
-//! Only `leader` and `routes` do I/O or read a clock.
+//! Only `leader`, `links` and `routes` do I/O or read a clock.
 #![forbid(unsafe_code)]
 
 mod error;
 mod leader;
 mod ledger;
+mod links;
 mod packing;
 mod report;
 mod retention;

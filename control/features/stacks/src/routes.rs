@@ -1,5 +1,5 @@
 //! The API routes for a stack's history and lease. The gate has checked that a token has the stack.
-use crate::{error::HistoryError, packing::pack, report::Report, revisions};
+use crate::{error::HistoryError, ledger::Draft, links::is_harmless, report::Report, revisions};
 use axum::{body::Body, extract::Path, http::HeaderMap};
 use serde_json::json;
 use shoal_api::feature::{
@@ -7,15 +7,18 @@ use shoal_api::feature::{
     Answer, ApiError, Caller, Ctx, FeatureRoute, Params, changes_nothing, json_response, lease_in,
     ok, read_json,
 };
+use shoal_common::spawn_blocking;
 use shoal_model::{
     ControlCall, ControlError, ErrorKind, State,
     access::Permit,
+    docker::Mount,
     stacks::{
         Beginning, GRANTS, LeaseAction, LeaseId, Origin, Outcome, RevisionNumber, StackCall,
         is_stack_name, running_content,
     },
 };
 use shoal_roles::Scope;
+use std::sync::Arc;
 
 /// The length of an [`Origin`]'s texts together, in bytes. A path has at most 4,096.
 const MAX_ORIGIN_BYTES: usize = 5_000;
@@ -48,7 +51,7 @@ async fn list(ctx: Ctx, Path(stack): Path<String>) -> Answer {
 async fn show(ctx: Ctx, Path((stack, number)): Path<(String, u64)>, params: Params) -> Answer {
     ctx.swarm.catch_up().await?;
     let get = |number| -> Result<_, ApiError> {
-        Ok(ctx.read(|state| revisions::get(state, &stack, RevisionNumber(number)))??)
+        Ok(ctx.read(|state| revisions::get(state, &stack, RevisionNumber(number)))??.decode()?)
     };
     let revision = get(number)?;
     let history = ctx.read(|state| revisions::list(state, &stack))??;
@@ -62,7 +65,7 @@ async fn show(ctx: Ctx, Path((stack, number)): Path<(String, u64)>, params: Para
 async fn content(ctx: Ctx, Path((stack, number)): Path<(String, u64)>) -> Answer {
     ctx.swarm.catch_up().await?;
     let revision = ctx.read(|state| revisions::get(state, &stack, RevisionNumber(number)))??;
-    Ok(ok(json!(revision)))
+    Ok(ok(json!(revision.decode()?)))
 }
 
 async fn acquire(ctx: Ctx, Path(stack): Path<String>, Caller(author): Caller) -> Answer {
@@ -96,14 +99,24 @@ async fn begin(
         drop_unproven(&ctx, permit, &stack, &mut beginning)?;
     }
     let permit = author.permit.or(former_permit).map(Box::new);
-    let grants = if permit.is_none() {
-        let roots = [ctx.daemon.data_root.as_path(), ctx.daemon.exec_root.as_path()];
-        Some(ctx.read(|state| shoal_roles::grants(state, &stack, &beginning.content, &roots))?)
-    } else {
-        None
-    };
-    let action = LeaseAction::Begin { packed: pack(&beginning)?.into(), permit, grants };
+    let grants =
+        if permit.is_none() { Some(grants(&ctx, &stack, &beginning).await?) } else { None };
+    let packed = spawn_blocking(move || Draft::pack(beginning)).await;
+    let packed = packed.map_err(|error| ApiError::internal(error.to_string()))??;
+    let action = LeaseAction::Begin { packed, permit, grants };
     call(&ctx, &stack, &headers, action).await
+}
+
+async fn grants(ctx: &Ctx, stack: &str, beginning: &Beginning) -> Result<Vec<Mount>, ApiError> {
+    let roots = [ctx.daemon.data_root.as_path(), ctx.daemon.exec_root.as_path()];
+    let mut grants =
+        ctx.read(|state| shoal_roles::grants(state, stack, &beginning.content, &roots))?;
+    let daemon = Arc::clone(&ctx.daemon);
+    let checked = spawn_blocking(move || {
+        grants.retain(|grant| is_harmless(grant, &[&daemon.data_root, &daemon.exec_root]));
+        grants
+    });
+    checked.await.map_err(|error| ApiError::internal(error.to_string()))
 }
 
 /// A deployer can write anything into a revision, and a rollback runs with its own user's rights.
@@ -145,7 +158,9 @@ fn drop_unproven(
         running_content(state, stack).services
     })?;
     if let Some(number) = beginning.restores {
-        known.extend(ctx.read(|state| revisions::get(state, stack, number))??.content.services);
+        known.extend(
+            ctx.read(|state| revisions::get(state, stack, number))??.decode()?.content.services,
+        );
     }
     for service in &mut beginning.content.services {
         let (Some(name), Some(id)) = (service.image(), &service.image_id) else { continue };
