@@ -20,6 +20,7 @@ use std::collections::{BTreeSet, HashSet};
 pub(crate) fn plan(facts: &Facts<'_>) -> Plan {
     let mut plan = Plan::default();
     let uses = rules::uses(facts, &Homes::new(), &plan);
+    let unnamed = rules::unnamed_uses(facts, &plan);
     let mut lineage = Lineage::of(facts, &uses);
     for used in &uses {
         let Some(today) = lineage.predecessor(used) else { continue };
@@ -35,13 +36,9 @@ pub(crate) fn plan(facts: &Facts<'_>) -> Plan {
         }
     }
     // The revision may lack a mount altogether, or have an anonymous volume in its place.
-    for service in &facts.stack.services {
-        let unnamed = service.mounts().iter().filter(|mount| DataId::of_mount(mount).is_none());
-        for mount in unnamed {
-            let today = lineage.at(&service.name, target_of(mount));
-            if let Some(today) = today.filter(|today| today.age == 0 && today.record.is_writable) {
-                keep(facts, &mut plan, service, mount, today);
-            }
+    for used in &unnamed {
+        if let Some(today) = lineage.named_predecessor(used) {
+            keep(facts, &mut plan, used.service, &used.mount, today);
         }
     }
     for today in lineage.ended() {

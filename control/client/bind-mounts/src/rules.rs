@@ -3,6 +3,7 @@
 //! | module | question |
 //! |---|---|
 //! | `lineage` | which earlier mount does a mount continue? |
+//! | `relatives` | or which mount of the stack's former name? |
 //! | `left` | would it leave that mount's data behind? |
 //! | `compose` | or the data that the project had under Compose? |
 //! | `anonymous` | which service gets the anonymous volumes of a former one? |
@@ -13,6 +14,7 @@ mod compose;
 mod external;
 mod left;
 pub(crate) mod lineage;
+mod relatives;
 mod writers;
 
 use crate::{
@@ -26,8 +28,12 @@ use crate::{
 use shoal_common::clean_path;
 use shoal_files::PathKind;
 use shoal_labels::BIND_PATHS;
-use shoal_model::{data::DataId, docker, stacks::MountRecord};
-use std::collections::{BTreeMap, HashSet};
+use shoal_model::{
+    data::DataId,
+    docker::{self, MountType},
+    stacks::MountRecord,
+};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// A mount as it will be after the deployment.
 pub(crate) struct Use<'a> {
@@ -100,6 +106,34 @@ pub(crate) fn uses<'a>(facts: &Facts<'a>, homes: &Homes<'_>, plan: &Plan) -> Vec
                 if record.nodes.is_empty() {
                     record.nodes.extend(home.cloned());
                 }
+                uses.push(Use { service, mount: mount.clone(), record });
+            }
+        }
+    }
+    uses
+}
+
+/// The anonymous volumes and tmpfs mounts. Their records have a name that no data has.
+pub(crate) fn unnamed_uses<'a>(facts: &Facts<'a>, plan: &Plan) -> Vec<Use<'a>> {
+    let mut uses = Vec::new();
+    for service in &facts.stack.services {
+        let change = plan.services.get(&service.name);
+        for mount in service.mounts() {
+            let target = target_of(mount);
+            let is_replaced = change.is_some_and(|change| change.mounts.contains_key(target));
+            if !is_replaced
+                && DataId::of_mount(mount).is_none()
+                && mount.typ != Some(MountType::IMAGE)
+            {
+                let name = format!("{}:{target}", service.name);
+                let record = MountRecord {
+                    service: service.name.clone(),
+                    target: target.to_owned(),
+                    data: DataId::parse(&name),
+                    source: name,
+                    nodes: BTreeSet::new(),
+                    is_writable: true,
+                };
                 uses.push(Use { service, mount: mount.clone(), record });
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! Data stays where an earlier deployment has put it, whichever machine deploys now.
 use crate::{
-    NodeId, Packed, PathMap, PlanError, Project, Replicas, Service, Stack, Survey,
+    NodeId, Orphan, Packed, PathMap, PlanError, Project, Replicas, Service, Stack, Survey,
     claims::Claims,
     consents::Allowed,
     past::{Past, sent_files, software},
@@ -79,6 +79,7 @@ pub(crate) struct Facts<'a> {
     /// The host paths and volumes of the Compose project that is taken over.
     adopted: PathMap<&'a NodeId>,
     pub(crate) claims: Claims<'a>,
+    pub(crate) orphans: HashMap<&'a str, &'a Orphan>,
     pub(crate) services: HashMap<&'a str, &'a Service>,
 }
 
@@ -116,6 +117,7 @@ impl<'a> Facts<'a> {
             past,
             allowed,
             adopted,
+            orphans: stack.orphans.iter().map(|orphan| (&*orphan.name, orphan)).collect(),
             claims: Claims::of(stack, survey),
             services: stack.services.iter().map(|service| (&*service.name, service)).collect(),
         }

@@ -5,6 +5,7 @@ use crate::{PathMap, objection::listed};
 use serde::{Deserialize, Serialize};
 use shoal_files::{PathKind, PathReport};
 use shoal_model::{
+    Timestamp,
     data::{AnonymousOwner, Conversion, DataId},
     docker,
     engines::EngineReport,
@@ -85,6 +86,8 @@ pub struct PastMount {
     pub stack: String,
     /// Whether that stack still has services.
     pub is_running: bool,
+    /// When the revision began.
+    pub started: Timestamp,
     /// 1 for its last revision, 2 for the one before, and so on.
     pub age: u32,
     /// The mount.

@@ -38,8 +38,7 @@ impl<'a> Guard<'a> {
     pub(super) fn pass_anonymous_volumes(&mut self) -> Owners<'a> {
         let facts = self.facts;
         let stack = facts.stack;
-        let orphans: HashMap<&str, &Orphan> =
-            stack.orphans.iter().map(|orphan| (&*orphan.name, orphan)).collect();
+        let orphans = &facts.orphans;
         let named: HashMap<&str, &str> = (stack.services.iter())
             .filter_map(|service| Some((self.given_owner(service)?, &*service.name)))
             .collect();
@@ -175,8 +174,12 @@ impl<'a> Guard<'a> {
         let owner = owners.get(&*used.service.name)?;
         let age = u32::from(owner.is_removed);
         let record = self.anonymous_record(&owner.service, owner, &used.record.target);
-        let was_hidden =
-            named.is_some_and(|named| named.age <= age && named.record.service == owner.service);
+        let was_hidden = named.is_some_and(|named| {
+            named.age < age
+                || named.age == age
+                    && named.record.service == owner.service
+                    && !matches!(named.record.data, DataId::Anonymous(_))
+        });
         if was_hidden
             || !owner.volumes.contains(&record.data)
             || self.facts.past.was_converted(&record.data)

@@ -1,16 +1,16 @@
 //! No mount gets empty or outdated storage while its data is elsewhere.
-use super::{Guard, Use, anonymous::Owners, lineage::Lineage};
+use super::{Guard, Use, anonymous::Owners, lineage::Lineage, relatives::Relatives, unnamed_uses};
 use crate::{
     PastMount, Remedy, Replicas, Rule, Service, Weight,
     content::Content,
     groups::{bound_directory, is_disposable, local_volume},
     objection::quoted,
     past::Former,
-    stack::{joined, target_of},
+    stack::joined,
 };
 use shoal_files::{PathKind, PathReport};
-use shoal_model::{data::DataId, docker::MountType, stacks::MountRecord};
-use std::collections::HashMap;
+use shoal_labels::{BACKUP, BACKUP_EXCLUDE, BACKUP_KEEP};
+use shoal_model::{data::DataId, stacks::MountRecord};
 
 const MOUNT_AGAIN: &str = "To keep using that data, edit the file";
 
@@ -22,40 +22,30 @@ impl Guard<'_> {
         owners: &Owners<'_>,
     ) -> Vec<&'u Use<'u>> {
         let facts = self.facts;
+        let unnamed = unnamed_uses(facts, self.plan);
         let mut lineage = Lineage::of(facts, uses);
-        let mut relatives: HashMap<[&str; 2], &PastMount> = HashMap::new();
-        let mut of_others = Vec::from_iter(
-            facts.survey.earlier.iter().filter(|past| past.stack != facts.stack.name),
-        );
-        // The last one stays in the map. A stack that runs has taken the place of removed ones.
-        of_others.sort_by_cached_key(|past| {
-            (past.is_running, facts.content_of(&past.record).may_exist())
-        });
-        for past in of_others {
-            relatives.extend(keys(&past.stack, &past.record).map(|key| (key, past)));
-        }
+        let relatives = Relatives::of(facts, uses.iter().chain(&unnamed));
         let mut first = Vec::new();
         for used in uses {
             let former = lineage.predecessor(used);
             let anonymous = self.anonymous_predecessor(used, owners, former);
-            let relative = keys(&facts.stack.name, &used.record)
-                .into_iter()
-                .find_map(|key| relatives.get(&key));
             if let Some(former) = anonymous.as_ref().or(former) {
                 self.compare(used, former);
-            } else if let Some(relative) = relative {
+            } else if let Some(relative) = relatives.counterpart(used) {
                 self.compare_with_relative(used, relative);
             } else {
                 first.push(used);
             }
             self.check_spread(used);
         }
-        for service in &facts.stack.services {
-            let unnamed = service.mounts().iter().filter(|mount| {
-                DataId::of_mount(mount).is_none() && mount.typ != Some(MountType::IMAGE)
-            });
-            for former in unnamed.filter_map(|mount| lineage.at(&service.name, target_of(mount))) {
-                self.check_unnamed(service, former);
+        for used in &unnamed {
+            let former = lineage.named_predecessor(used);
+            let relative = relatives.counterpart(used).filter(|relative| !relative.is_running);
+            let relative = relative.map(|relative| facts.past.today(&facts.stack.name, relative));
+            if let Some(former) = former.or(relative.as_ref())
+                && self.anonymous_predecessor(used, owners, Some(former)).is_none()
+            {
+                self.check_unnamed(used, former);
             }
         }
         for Former { record, .. } in lineage.ended() {
@@ -73,6 +63,9 @@ impl Guard<'_> {
         let facts = self.facts;
         let old = &former.record;
         let new = &used.record;
+        if facts.stack.is_rollback && old.data == new.data && facts.is_gone(old) {
+            return self.check_vanished(used, former, &PathReport::default());
+        }
         let is_only_read = !old.is_writable && old.data.host_path().is_some();
         if self.is_same_storage(used, former)
             || is_only_read
@@ -237,20 +230,20 @@ impl Guard<'_> {
     fn check_vanished(&mut self, used: &Use<'_>, former: &Former<'_>, found: &PathReport) {
         let old = &former.record;
         let has_arrived = found.kind != PathKind::Missing && found.files != Some(0);
-        let was_kept = former.age == 0 && self.facts.claims.all.has(&old.data);
-        if !was_kept || !self.facts.is_gone(old) {
+        if !self.facts.claims.all.has(&old.data) || !self.facts.is_gone(old) {
             return;
         }
         let MountRecord { service, target, data, .. } = &used.record;
         let place = self.facts.place_of(old);
-        if has_arrived {
-            if found.kind == PathKind::Empty {
+        // Whoever has removed the stack and its directory probably wants to start again.
+        if has_arrived || former.age > 0 && !self.facts.stack.is_rollback || self.may_leave(old) {
+            if !has_arrived || found.kind == PathKind::Empty {
                 self.note(
                     Weight::Warning,
                     format!("{service}: {place} is gone, and {data} is empty"),
                 );
             }
-            return;
+            return self.pass_backups(used.service, &old.service);
         }
         let danger = format!(
             "{service} at {target} would get empty storage ({data}), and {place} has been moved or deleted"
@@ -263,14 +256,25 @@ impl Guard<'_> {
         );
     }
 
+    /// Managers pass backups on by the data's name or the service's, and here both have changed.
+    fn pass_backups(&mut self, service: &Service, former: &str) {
+        let Some(orphan) = self.facts.orphans.get(former) else { return };
+        if service.labels.contains_key(BACKUP) {
+            return;
+        }
+        let change = self.plan.services.entry(service.name.clone()).or_default();
+        for name in [BACKUP, BACKUP_KEEP, BACKUP_EXCLUDE] {
+            change
+                .labels
+                .extend(orphan.deployed.labels.get(name).map(|value| (name, value.clone())));
+        }
+    }
+
     /// Another stack of the same project is this one's former name, or else runs beside it.
     fn compare_with_relative(&mut self, used: &Use<'_>, relative: &PastMount) {
         let facts = self.facts;
         let former = facts.past.today(&facts.stack.name, relative);
         let old = &former.record;
-        if used.service.deployed.is_some() {
-            return;
-        }
         if !relative.is_running {
             self.compare(used, &former);
         } else if old.data != used.record.data && self.is_new(&used.record) {
@@ -283,20 +287,19 @@ impl Guard<'_> {
     }
 
     /// An anonymous volume or a tmpfs takes the place of named data.
-    fn check_unnamed(&mut self, service: &Service, former: &Former<'_>) {
+    fn check_unnamed(&mut self, used: &Use<'_>, former: &Former<'_>) {
         let old = &former.record;
-        let is_last = former.age == u32::from(service.deployed.is_none());
-        let is_data = old.is_writable
-            && !matches!(old.data, DataId::Anonymous(_))
-            && !former.mount.is_some_and(is_disposable);
-        if is_last && is_data && !self.may_leave(old) && self.facts.content_of(old).may_exist() {
+        if self.may_leave(old) || former.mount.is_some_and(is_disposable) {
+            return;
+        }
+        if self.facts.content_of(old).may_exist() || former.age == 0 && self.facts.is_gone(old) {
+            let MountRecord { service, target, .. } = &used.record;
             let place = self.facts.place_of(old);
             let danger = format!(
-                "{} at {} would get empty storage, while its data is in {place}",
-                service.name, old.target
+                "{service} at {target} would get empty storage, while its data is in {place}"
             );
             let remedies =
-                vec![self.mount_again(service, &old.target, old), Remedy::leave(&old.data)];
+                vec![self.mount_again(used.service, target, old), Remedy::leave(&old.data)];
             self.object(Rule::LeftData, danger, remedies);
         }
     }
@@ -336,13 +339,6 @@ impl Guard<'_> {
             Remedy { intention: "To give each node its own volume", ..Remedy::leave(&record.data) };
         self.object(Rule::LeftData, danger, vec![together, apart]);
     }
-}
-
-/// What a mount keeps when its stack is renamed: its target, and its source or its service.
-fn keys<'r>(stack: &str, record: &'r MountRecord) -> [[&'r str; 2]; 2] {
-    // The underscore stays, and tells a service from a volume of the same name.
-    let service = record.service.strip_prefix(stack).unwrap_or(&record.service);
-    [[service, &record.target], [&record.source, &record.target]]
 }
 
 fn is_template(used: &Use<'_>) -> bool {

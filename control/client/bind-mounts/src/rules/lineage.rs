@@ -9,7 +9,7 @@ use crate::{
     stack::target_of,
     storage::Facts,
 };
-use shoal_model::stacks::MountRecord;
+use shoal_model::{data::DataId, stacks::MountRecord};
 use std::collections::{HashMap, HashSet, VecDeque};
 
 /// Data that no service has mounted for more revisions than this is not taken for a new service's.
@@ -75,7 +75,7 @@ impl<'a> Lineage<'a> {
     }
 
     /// The last mount of this service at this target.
-    pub(crate) fn at(&self, service: &'a str, target: &'a str) -> Option<&'a Former<'a>> {
+    fn at(&self, service: &'a str, target: &'a str) -> Option<&'a Former<'a>> {
         self.formers.get(&Clue::ServiceAndTarget(service, target))?.front().copied()
     }
 
@@ -101,6 +101,21 @@ impl<'a> Lineage<'a> {
         let former = matches.into_iter().min_by_key(|former| former.age)?;
         self.successors.entry(former.record.data.as_str()).or_insert(data.as_str());
         Some(former)
+    }
+
+    /// The named data whose place an anonymous volume or a tmpfs takes.
+    pub(crate) fn named_predecessor(&mut self, used: &'a Use<'a>) -> Option<&'a Former<'a>> {
+        let MountRecord { service, target, .. } = &used.record;
+        let former = if used.service.deployed.is_some() {
+            self.at(service, target).filter(|former| former.age == 0)?
+        } else {
+            self.predecessor(used).filter(|former| former.age <= 1)?
+        };
+        let record = &former.record;
+        (record.is_writable
+            && record.target == *target
+            && !matches!(record.data, DataId::Anonymous(_)))
+        .then_some(former)
     }
 
     fn unclaimed(&mut self, clue: Clue<'a>, data: &str) -> Option<&'a Former<'a>> {

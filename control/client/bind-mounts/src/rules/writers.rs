@@ -29,8 +29,6 @@ enum Writer<'a> {
 impl<'a> Guard<'a> {
     pub(super) fn check_writers(&mut self, uses: &[Use<'_>]) {
         let facts = self.facts;
-        let fates: HashMap<&str, Fate> =
-            facts.stack.orphans.iter().map(|orphan| (&*orphan.name, orphan.fate)).collect();
         let is_idle = |service: &str| facts.survey.idle.contains(service);
         let live =
             facts.past.mounts.iter().filter(|former| former.age == 0 && former.record.is_writable);
@@ -45,7 +43,7 @@ impl<'a> Guard<'a> {
         for former in live {
             let record = &former.record;
             let storage = former.mount.and_then(bound_directory).unwrap_or(record.data.as_str());
-            match fates.get(&*record.service) {
+            match facts.orphans.get(&*record.service).map(|orphan| orphan.fate) {
                 None => {
                     established.insert([record.service.as_str(), storage]);
                 }

@@ -39,6 +39,7 @@ impl Survey {
                         survey.earlier.push(PastMount {
                             stack: (*stack).to_owned(),
                             is_running,
+                            started: revision.started,
                             age,
                             record,
                         });

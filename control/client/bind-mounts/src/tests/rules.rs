@@ -234,6 +234,7 @@ fn a_deployer_stays_with_the_recorded_path_without_a_warning() {
     case.survey.earlier.push(PastMount {
         stack: "shop".into(),
         is_running: false,
+        started: Default::default(),
         age: 1,
         record: record("shop_db"),
     });
@@ -337,7 +338,7 @@ fn the_hint_about_read_only_mounts_is_one_short_line() {
 fn ten_times_the_services_cost_at_most_twelve_times_as_much() {
     let [small, tenfold] = [300, 3000].map(|services| {
         let mut case = large(services);
-        assert_eq!(case.plan().unwrap().mounts.len(), 3 * services);
+        assert_eq!(case.plan().unwrap().mounts.len(), 4 * services);
         let began = std::time::Instant::now();
         plan(&case.stack, &case.survey, &mut case.local).unwrap();
         began.elapsed()

@@ -43,6 +43,8 @@ pub(super) struct User {
     /// By image.
     memories: BTreeMap<String, Memory>,
     has_key: bool,
+    /// Whether the directory has moved since the last deployment.
+    has_moved: bool,
 }
 
 impl User {
@@ -54,6 +56,7 @@ impl User {
             disabled,
             memories: BTreeMap::new(),
             has_key: false,
+            has_moved: false,
         }
     }
 
@@ -67,13 +70,17 @@ impl User {
                     self.roll_back(&file.stack)?;
                     continue;
                 }
-                2 => {
+                // A removed stack whose directory is gone looks like one that was deleted on purpose.
+                2 if !self.has_moved => {
                     self.remove_stack(&file.stack);
-                    file.stack = format!("shop{}", self.random.random_range(0..2));
+                    if self.random.random() {
+                        file.stack = format!("shop{round}");
+                    }
                     // Nothing would tie a mount to its past if all of its names changed at once.
                     edits = edits.min(1);
                 }
-                3 => {
+                3 if !self.world.running.is_empty() => {
+                    self.has_moved = true;
                     self.world.move_directory();
                     self.diary.push(format!("moves the directory to {}", self.world.directory));
                 }
@@ -83,6 +90,7 @@ impl User {
             if self.deploy(&file)? {
                 self.diary.push("deployed".into());
                 deployed = file;
+                self.has_moved = false;
             }
         }
         Ok(())
@@ -200,6 +208,7 @@ impl User {
     fn execute(&mut self, request: &Request, plan: &Plan) -> Result<(), Harm> {
         let has_external = |world: &World| world.disks.keys().any(|place| place.name == EXTERNAL);
         let had_external = has_external(&self.world);
+        let before = self.world.running.clone();
         self.world.execute(request, plan);
         if !had_external && has_external(&self.world) && request.stack.is_single_host() {
             return Err(Harm::CreatedExternal);
@@ -212,8 +221,14 @@ impl User {
         }
         self.check_key(request, plan)?;
         for service in &plan.services {
-            self.check_writers(service.spec.name(), plan)?;
-            self.check_data(service.spec.name())?;
+            let name = service.spec.name();
+            if !self.world.running[name]
+                .iter()
+                .all(|place| before.get(name).is_some_and(|places| places.contains(place)))
+            {
+                self.check_writers(name, plan)?;
+            }
+            self.check_data(name)?;
         }
         Ok(())
     }

@@ -189,6 +189,7 @@ impl World {
         let outline: Revision<Outline> = Revision {
             number,
             origin,
+            started: self.now(),
             finished: Some(self.now()),
             outcome: Outcome::Succeeded,
             ..Revision::default()
