@@ -23,6 +23,7 @@
 //! | `ports` | published ports that a node uses itself |
 //! | `overlaps` | networks with addresses that the hosts use |
 //! | `volumes` | tasks that wait for a volume, or run on another copy of it |
+//! | `second_writers` | orphans and containers that write a task's data |
 //! | `own_node` | a node that cannot ask a manager |
 //! | `host` | a host that is to become a node |
 //! | `explanation` | one service |
@@ -51,6 +52,7 @@ mod requests;
 mod returns;
 mod schedules;
 mod scrapes;
+mod second_writers;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -118,6 +120,7 @@ pub fn cluster_status_at(
     findings.extend(nodes::findings(state, &stopped, now));
     findings.extend(volumes::failed_moves(state));
     findings.extend(binds::findings(state));
+    findings.extend(second_writers::orphans(state));
     findings.extend(volumes::disputes(state, &volumes));
     findings.extend(versions::findings(state));
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);

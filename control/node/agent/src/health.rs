@@ -8,6 +8,7 @@ mod forecast;
 mod frozen;
 mod ports;
 
+use crate::container::task_of;
 use ejections::Ejections;
 use forecast::Forecast;
 use frozen::frozen_tasks;
@@ -219,7 +220,7 @@ impl HealthMonitor {
             api_certificate_ends: (self.sources.api_certificate_ends)(),
             oom_kills: crate::oom_kills(&self.sources.runtime, now),
             failing_scrapes: self.sources.scraper.failing(now),
-            second_writers: Vec::new(),
+            second_writers: shoal_engines::second_writers(&self.sources.runtime, task_of, now),
             firewall: plane.firewall_health(),
             kept_ports: plane.kept_ports(),
             paths: self.faulty_paths(now),
@@ -328,6 +329,12 @@ fn keep_times(reading: &mut NodeHealth, before: &NodeHealth) {
     for frozen in &mut reading.frozen {
         if let Some(earlier) = before.frozen.iter().find(|earlier| earlier.task == frozen.task) {
             frozen.since = earlier.since;
+        }
+    }
+    for writer in &mut reading.second_writers {
+        let mut earlier = before.second_writers.iter();
+        if let Some(earlier) = earlier.find(|earlier| earlier.container == writer.container) {
+            writer.since = earlier.since;
         }
     }
     if reading.clock_wrong_since.is_some() && before.clock_wrong_since.is_some() {
