@@ -15,8 +15,14 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 /// Containers are not fenced, because a failed takeover must restart them even without a leader.
-const FENCED: [&str; 5] =
-    ["/services/", "/networks/", "/secrets/", "/configs/", "/shoal/binds/keep"];
+const FENCED: [&str; 6] = [
+    "/services/",
+    "/networks/",
+    "/secrets/",
+    "/configs/",
+    "/shoal/binds/keep",
+    "/shoal/binds/takeover",
+];
 
 /// The call that renews the lease in these headers, if they have one.
 pub fn lease_in(headers: &HeaderMap) -> Result<Option<StackCall>, ApiError> {

@@ -34,6 +34,7 @@ mod specs;
 mod stack;
 mod storage;
 mod survey;
+pub mod takeover;
 #[cfg(test)]
 mod tests;
 

@@ -1,7 +1,11 @@
 //! What `stack deploy` asks of a manager for its bind mounts. Not part of Docker's API.
+mod engines;
 mod files;
 mod node;
 mod survey;
+mod takeover;
+
+pub(super) use takeover::check_removal;
 
 use super::{done, methods::post};
 use crate::{
@@ -33,6 +37,9 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/shoal/binds/image-preview", post(files::image_preview))
         .route(node::SEED_SETTLE, post(node::seed_settle))
         .route(node::PATH_PREVIEW, post(node::path_preview))
+        .route("/shoal/binds/takeover", post(takeover::forward))
+        .route(takeover::STEP, post(takeover::step))
+        .route(engines::REPORT, post(engines::report))
         .route(node::REPORT, post(node::report))
         .route(node::KEEP, post(node::keep))
         .route(node::SEED_PREVIEW, post(node::seed_preview))

@@ -126,7 +126,13 @@ async fn update(Path(name): Path<String>) -> ApiError {
     VolumeError::NotFound { name }.into()
 }
 
-async fn remove(State(ctx): State<ApiContext>, Path(name): Path<String>, params: Params) -> Answer {
+async fn remove(
+    State(ctx): State<ApiContext>,
+    Path(name): Path<String>,
+    params: Params,
+    headers: axum::http::HeaderMap,
+) -> Answer {
+    super::binds::check_removal(&ctx, &name, &headers).await?;
     let force = params.flag("force");
     let holders = other_holders(&ctx, &name);
     let volume = name.clone();

@@ -30,6 +30,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/http/certificates /shoal/image-fetches/{*} \
          /shoal/copies/{}/unprotect /shoal/volumes/reinstate /shoal/log-level \
          /shoal/node-binds/path-preview /shoal/node-binds/seed-settle \
+         /shoal/binds/takeover /shoal/node-binds/takeover /shoal/node-binds/engines \
          /shoal/binds/keep /shoal/node-binds/keep /shoal/node-binds/report /shoal/node-binds/seed-preview \
          /shoal/tokens /shoal/volume-conversions /shoal/node-conversions /shoal/volume-moves/{}",
     ),

@@ -1,0 +1,105 @@
+//! The nodes' reports on their standalone containers and volumes.
+use super::{NODE_TIMEOUT, takeover::Journal};
+use crate::{
+    cluster::Cluster,
+    context::ApiContext,
+    error::{Answer, ApiError},
+    routes::ok,
+};
+use axum::extract::State;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde_json::json;
+use shoal_bind_mounts::NodeId;
+use shoal_common::spawn_blocking;
+use shoal_model::{
+    Node,
+    engines::{Container, DockerState, EngineReport},
+};
+use std::collections::BTreeMap;
+
+pub(super) const REPORT: &str = "/shoal/node-binds/engines";
+
+pub(super) async fn report(State(ctx): State<ApiContext>) -> Answer {
+    Ok(ok(json!(of_this_node(&ctx).await?)))
+}
+
+pub(super) async fn of_this_node(ctx: &ApiContext) -> Result<EngineReport, ApiError> {
+    let ctx = ctx.clone();
+    spawn_blocking(move || {
+        let takeovers = Journal::all(&ctx)?.iter().map(Journal::mark).collect();
+        Ok(EngineReport { takeovers, ..shoal_engines::report(&ctx.runtime) })
+    })
+    .await?
+}
+
+/// Lacks the nodes that do not respond, or whose version is too old.
+pub(super) async fn collect(cluster: &Cluster, nodes: &[Node]) -> BTreeMap<NodeId, EngineReport> {
+    let asked = nodes.iter().map(|node| cluster.post_at(node, REPORT, Bytes::new(), NODE_TIMEOUT));
+    let mut reports = BTreeMap::new();
+    for (node, response) in nodes.iter().zip(join_all(asked).await) {
+        match response.map(|body| serde_json::from_slice::<EngineReport>(&body)) {
+            Ok(Ok(report)) => drop(reports.insert(NodeId(node.id.clone()), report)),
+            error => tracing::debug!(node = node.hostname(), ?error, "no report on containers"),
+        }
+    }
+    reports
+}
+
+/// Leaves what a deployer may know. `may_see` gets names of volumes and host paths. A project counts
+/// as the deployer's if its volumes would. Of any other container, only its use of that data shows.
+pub(super) fn restrict(report: &mut EngineReport, may_see: impl Fn(&str) -> bool) {
+    let is_own = |project: &str| may_see(&format!("{project}_data"));
+    report.takeovers.retain(|mark| is_own(&mark.stack));
+    report.volumes.retain(|volume| may_see(&volume.name));
+    if let DockerState::Unreadable(reason) = &mut report.docker {
+        "an admin's dry run shows the reason".clone_into(reason);
+    }
+    report.containers.retain_mut(|container| {
+        if container.project().is_some_and(is_own) {
+            return true;
+        }
+        let mut mounts = std::mem::take(&mut container.mounts);
+        mounts.retain_mut(|mount| {
+            mount.target.clear();
+            mount.volume.take_if(|name| !may_see(name));
+            mount.volume.is_some() || may_see(&mount.path)
+        });
+        *container = Container {
+            engine: container.engine,
+            name: "HIDDEN".to_owned(),
+            is_running: container.is_running,
+            starts_at_boot: container.starts_at_boot,
+            mounts,
+            ..Container::default()
+        };
+        !container.mounts.is_empty()
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::data::DataId;
+
+    #[test]
+    fn a_deployer_learns_of_a_foreign_writer_but_nothing_about_it() {
+        let mount = |path: &str| json!({ "Target": "/bank", "Path": path, "IsWritable": true });
+        let mut report: EngineReport = serde_json::from_value(json!({
+            "Docker": { "Unreadable": "/bank" },
+            "Volumes": [{ "Name": "bank_rows" }, { "Name": "shop_rows" }],
+            "Takeovers": [{ "Project": "bank", "Stack": "bank" }],
+            "Containers": [
+                { "Name": "bank-1", "Mounts": [mount("/srv/bank")] },
+                { "Name": "bank-2", "Mounts": [mount("/srv/bank"), mount("/srv/shop")] },
+                { "Name": "shop-db-1", "Compose": { "Project": "shop" } },
+            ],
+        }))
+        .unwrap();
+        restrict(&mut report, |name| name.starts_with("shop_") || name == "/srv/shop");
+        assert!(!format!("{report:?}").contains("bank"), "{report:?}");
+        assert!(report.containers[0].writes(&DataId::parse("/srv/shop")));
+        assert_eq!(report.containers[1].name, "shop-db-1");
+        assert_eq!(report.volumes.len(), 1);
+    }
+}
