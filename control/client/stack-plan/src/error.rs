@@ -7,6 +7,8 @@ use shoal_model::{DependencyKind, stacks::RevisionNumber};
 pub enum PlanError {
     #[error(transparent)]
     Data(#[from] shoal_bind_mounts::PlanError),
+    #[error(transparent)]
+    Takeover(#[from] crate::takeover::TakeoverError),
     #[error("{service}: service mode change is not allowed: remove the service first")]
     ModeChange { service: String },
     #[error("{service}: sharing the network of {owner} needs Shoal 0.5 on all managers")]

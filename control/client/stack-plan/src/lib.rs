@@ -15,6 +15,7 @@
 //! | `versions`, `networks` | which secrets, configs and networks change? |
 //! | `data` | what does `shoal_bind_mounts` decide about the mounts? |
 //! | `revisions`, `by_hand` | what is recorded or restored, and what was changed since? |
+//! | `takeover` | what does the stack adopt from a Compose project? |
 #![forbid(unsafe_code)]
 
 mod as_compose;
@@ -32,6 +33,7 @@ mod request;
 mod revisions;
 mod routes;
 mod spec;
+pub mod takeover;
 #[cfg(test)]
 mod tests;
 mod versions;

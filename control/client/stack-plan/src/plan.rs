@@ -104,6 +104,7 @@ pub fn plan(
     cluster: &Cluster,
     project: &mut dyn Project,
 ) -> Result<Plan, PlanError> {
+    crate::takeover::check_unfinished(request, cluster)?;
     let mut stack = request.stack.clone();
     let mut plan = Plan::default();
     // A revision already has these decisions.

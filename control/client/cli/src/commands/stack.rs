@@ -18,6 +18,7 @@ mod routes;
 mod standing;
 mod steps;
 mod submission;
+mod takeover;
 mod variables;
 
 pub(super) use lease::Lease;
@@ -158,6 +159,11 @@ async fn remove_objects(
     if detach || !found {
         return Ok(());
     }
+    await_end(client, of_stack).await
+}
+
+/// Waits until the tasks with this filter have ended.
+async fn await_end(client: &Client, of_stack: &str) -> CliResult<()> {
     let runs = |task: &Value| !ENDED.contains(&at(task, "/Status/State"));
     loop {
         let tasks: Vec<Value> = client.get(&format!("/tasks?{of_stack}")).await?;

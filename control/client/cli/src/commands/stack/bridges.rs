@@ -4,6 +4,7 @@
 //! An unused one without special settings is replaced by an attachable overlay, which single
 //! containers can join as well. Any other is rejected before anything changes.
 
+use super::Output;
 use crate::{
     client::Client,
     commands::query,
@@ -13,9 +14,13 @@ use crate::{
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use shoal_bind_mounts::NodeId;
 use shoal_model::{attachments, docker};
+use shoal_stack_plan::Request;
 use shoal_stackfile::TypedStack;
 use std::collections::{BTreeMap, BTreeSet};
+
+const PROJECT: &str = "com.docker.compose.project";
 
 /// The bridges that a deployment replaces.
 pub(super) struct Bridges(Vec<Replacement>);
@@ -46,7 +51,13 @@ struct Network {
 }
 
 impl Bridges {
-    pub(super) async fn find(client: &Client, stack: &TypedStack) -> CliResult<Bridges> {
+    pub(super) async fn find(
+        client: &Client,
+        request: &Request,
+        manager: &NodeId,
+    ) -> CliResult<Bridges> {
+        let stack = &request.stack;
+        let adoption = request.adoption.as_ref().filter(|adoption| adoption.node == *manager);
         let attached = stack.services.values().flat_map(|service| attachments(&service.spec));
         let mut used: BTreeSet<&str> =
             attached.filter_map(|network| network.target.as_deref()).collect();
@@ -56,7 +67,28 @@ impl Bridges {
         let mut replacements = Vec::new();
         for bridge in networks {
             let own = stack.networks.values().find(|it| it.name == bridge.name);
-            let obstacle = bridge.obstacle(client, own.is_some()).await?;
+            let mut users = bridge.users(client).await?;
+            let project = bridge.labels.as_ref().and_then(|labels| labels.get(PROJECT));
+            let obstacle = match project {
+                // The takeover removes the network.
+                Some(project)
+                    if own.is_some()
+                        && adoption.is_some_and(|adoption| adoption.project == *project) =>
+                {
+                    users.retain(|user| user["Labels"][PROJECT] != *project);
+                    let Some(other) = users.first().map(name_of) else { continue };
+                    Some(format!(
+                        "{other} is not part of the project: `shoal network disconnect {} {other}`",
+                        bridge.name
+                    ))
+                }
+                Some(project) if own.is_some() && !users.is_empty() => Some(format!(
+                    "To stop the Compose project {project} and go on with its data: `{} --take-over={}`",
+                    request.command,
+                    shell_words::quote(project)
+                )),
+                _ => bridge.obstacle(&users, own.is_some()),
+            };
             if let Some(obstacle) = obstacle {
                 let text =
                     format!("it exists only on one node, so services cannot join it. {obstacle}");
@@ -87,17 +119,17 @@ impl Bridges {
         })
     }
 
-    pub(super) fn show(&self) {
-        self.0.iter().for_each(|replacement| println!("Would replace {replacement}"));
+    pub(super) fn show(&self, output: &Output) {
+        self.0.iter().for_each(|replacement| output.step(format!("Would replace {replacement}")));
     }
 
-    pub(super) async fn replace(&self, client: &Client) -> CliResult<()> {
+    pub(super) async fn replace(&self, client: &Client, output: &Output) -> CliResult<()> {
         for replacement @ Replacement { bridge, overlay } in &self.0 {
-            println!("Replacing {replacement}");
+            output.step(format!("Replacing {replacement}"));
             client.delete(&format!("/networks/{}", escape(&bridge.id))).await?;
             if let Err(error) = client.post("/networks/create", overlay).await {
                 if let Err(error) = client.post("/networks/create", bridge).await {
-                    eprintln!("Warning: cannot restore the bridge {}: {error}", bridge.name);
+                    output.warn(format!("cannot restore the bridge {}: {error}", bridge.name));
                 }
                 return Err(CliError::io(format!("network {}", bridge.name), error));
             }
@@ -115,16 +147,18 @@ impl std::fmt::Display for Replacement {
 }
 
 impl Network {
+    async fn users(&self, client: &Client) -> CliResult<Vec<Value>> {
+        let filter = query(&json!({ "network": { &self.name: true } }));
+        client.get(&format!("/containers/json?all=1&{filter}")).await
+    }
+
     /// What the user has to do, unless the network can be replaced.
-    async fn obstacle(&self, client: &Client, is_of_stack: bool) -> CliResult<Option<String>> {
+    fn obstacle(&self, users: &[Value], is_of_stack: bool) -> Option<String> {
         let name = &self.name;
-        let filter = query(&json!({ "network": { name: true } }));
-        let users: Vec<Value> = client.get(&format!("/containers/json?all=1&{filter}")).await?;
-        let users =
-            Vec::from_iter(users.iter().map(|it| at(it, "/Names/0").trim_start_matches('/')));
+        let users = Vec::from_iter(users.iter().map(name_of));
         let is_plain = self.driver == "bridge" && self.options.iter().all(BTreeMap::is_empty);
         if is_plain && users.is_empty() && !is_of_stack {
-            return Ok(None);
+            return None;
         }
         let each = |verb: &str| {
             Vec::from_iter(users.iter().map(|user| format!("shoal network {verb} {name} {user}")))
@@ -132,19 +166,19 @@ impl Network {
         let mut commands = each("disconnect");
         commands.push(format!("shoal network rm {name}"));
         if is_of_stack {
-            return Ok(Some(format!("Remove it: `{}`", commands.join(" && "))));
+            return Some(format!("Remove it: `{}`", commands.join(" && ")));
         }
         if self.driver != "bridge" {
-            return Ok(Some(format!(
+            return Some(format!(
                 "Remove it, create it on each node with `--config-only` as {name}-config, and run \
                  `shoal network create -d {} --scope swarm --config-from {name}-config {name}`",
                 self.driver
-            )));
+            ));
         }
         let internal = if self.internal { " --internal" } else { "" };
         commands.push(format!("shoal network create -d overlay --attachable{internal} {name}"));
         commands.extend(each("connect"));
-        Ok(Some(format!("Replace it by an overlay: `{}`", commands.join(" && "))))
+        Some(format!("Replace it by an overlay: `{}`", commands.join(" && ")))
     }
 
     /// Whether the subnet matters. One from the default pools is given up unless the stack names an
@@ -162,4 +196,8 @@ impl Network {
         let mut words = text.split(|c: char| !c.is_ascii_digit() && c != '.');
         !is_of_pools || words.any(|word| word.parse().is_ok_and(|it| subnet.contains(it)))
     }
+}
+
+fn name_of(container: &Value) -> &str {
+    at(container, "/Names/0").trim_start_matches('/')
 }

@@ -1,6 +1,6 @@
 //! `stack deploy`: turns the project's files into a request for the planner.
 
-use super::{Output, Project, deployment::Deployment, facts, images, label};
+use super::{Output, Project, deployment::Deployment, facts, images, label, takeover};
 use crate::{
     args::{ResolveImage, StackDeploy},
     client::Client,
@@ -12,7 +12,9 @@ use shoal_stack_plan::{Request, Resolve, Spec as _};
 use shoal_stackfile::TypedStack;
 use std::{env, fs};
 
-pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
+pub(super) async fn run(client: &Client, mut args: StackDeploy) -> CliResult<()> {
+    // Only a client that waits can return to the project.
+    args.rollout.detach &= args.take_over.is_none();
     label(&args.stack)?;
     let output = Output::new(args.rollout.quiet);
     let project = Project::read(&args.files, Some(&args.stack), &output)?;
@@ -48,7 +50,7 @@ async fn deploy(
         machine: machine(),
         directory: directory.clone(),
     };
-    let request = deployment.with_flags(Request {
+    let mut request = deployment.with_flags(Request {
         stack,
         directory,
         identity: FileIdentity::of(project.directory()),
@@ -60,7 +62,11 @@ async fn deploy(
         made_images: images.into_values().map(|image| image.name).collect(),
         ..Request::default()
     });
-    let cluster = facts::objects(deployment).await?;
+    let mut cluster = facts::objects(deployment).await?;
+    if let Some(name) = args.take_over.clone() {
+        deployment.takeover =
+            takeover::prepare(deployment, name, &project, &mut request, &mut cluster).await?;
+    }
     let prepared = deployment.prepare(request, cluster).await?;
     deployment.carry_out(&prepared, origin).await
 }

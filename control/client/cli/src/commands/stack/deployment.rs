@@ -10,6 +10,7 @@ use super::{
     output::DataRow,
     rollout, steps,
     submission::Logins,
+    takeover,
 };
 use crate::{
     args::StackRollout,
@@ -19,7 +20,7 @@ use crate::{
 };
 use shoal_bind_mounts::Consents;
 use shoal_model::stacks::{Beginning, History, Origin, Outcome};
-use shoal_stack_plan::{Action, Cluster, Plan, Request};
+use shoal_stack_plan::{Action, Cluster, Plan, Request, takeover::Takeover};
 use std::env;
 
 /// One run of `stack deploy` or `stack rollback`. Always [close](Self::close) it.
@@ -30,6 +31,7 @@ pub(super) struct Deployment<'a> {
     pub(super) client: Client,
     pub(super) output: Output,
     pub(super) history: History,
+    pub(super) takeover: Option<Takeover>,
     /// `None` in a dry run.
     lease: Option<Lease>,
     /// For the summary.
@@ -60,7 +62,16 @@ impl<'a> Deployment<'a> {
             None => history::list(client, stack).await?.unwrap_or_default(),
         };
         let client = lease.as_ref().map_or(client, Lease::client).clone();
-        Ok(Deployment { stack, flags, client, output, history, lease, data: Vec::new() })
+        Ok(Deployment {
+            stack,
+            flags,
+            client,
+            output,
+            history,
+            takeover: None,
+            lease,
+            data: Vec::new(),
+        })
     }
 
     /// Adds what the shared flags ask for.
@@ -94,7 +105,7 @@ impl<'a> Deployment<'a> {
                 break planned?;
             }
         };
-        let bridges = Bridges::find(client, &request.stack).await?;
+        let bridges = Bridges::find(client, &request, &cluster.survey.manager).await?;
         let mut changes = plan.deployment();
         changes.networks.extend(bridges.overlays());
         changes.with_registry_auth = self.flags.with_registry_auth;
@@ -127,7 +138,10 @@ impl<'a> Deployment<'a> {
         let Prepared { request, cluster, plan, bridges, .. } = prepared;
         self.data = binds::rows(&plan.data, &cluster.survey);
         let Some(lease) = &mut self.lease else {
-            bridges.show();
+            if let Some(takeover) = &self.takeover {
+                self.output.step(format!("Would take over {}", takeover.describe()));
+            }
+            bridges.show(&self.output);
             plan.lines(cluster, &self.history).iter().for_each(|line| self.output.step(line));
             return Ok(());
         };
@@ -147,9 +161,15 @@ impl<'a> Deployment<'a> {
         let client = &self.client;
         files.send(client, &plan.data, &self.output).await?;
         binds::keep_paths(client, &plan.data).await?;
-        bridges.replace(client).await?;
-        let ids = steps::run(self, prepared).await?;
-        rollout::run(self, prepared, &ids).await?;
+        bridges.replace(client, &self.output).await?;
+        let start = Box::pin(async {
+            let ids = steps::run(self, prepared).await?;
+            rollout::run(self, prepared, &ids).await
+        });
+        match &self.takeover {
+            Some(takeover) => takeover::around(self, takeover, &prepared.cluster, start).await?,
+            None => start.await?,
+        }
         if !self.flags.detach {
             files.verify(client, &plan.data, &self.output).await?;
         }

@@ -230,7 +230,7 @@ impl Maker<'_> {
         }
         let exists = self.present.contains_key(&format!("{}_{service}", self.args.stack));
         let path = format!("/shoal/image-fetches/{}", escape(&self.composes_name(service)));
-        if exists || self.args.rollout.dry_run {
+        if exists || self.args.rollout.dry_run || self.args.take_over.is_some() {
             return Ok(None);
         }
         // Another manager may have that image. An earlier version has no such route.
