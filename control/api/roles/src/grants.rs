@@ -127,7 +127,8 @@ impl<'a> Scope<'a> {
         }
         let detail = if self.is_given(stack, path) { " with this mode and options" } else { "" };
         format!(
-            "{refusal}{detail}: use a named volume, or have an admin run `shoal stack deploy` for \
+            "{refusal}{detail}: use a named volume (an admin copies existing data with \
+             `shoal volume convert`), or have an admin run `shoal stack deploy` for \
              {stack} once with this mount, which allows it for the stack's deployers \
              unless it leads to a system path"
         )

@@ -15,8 +15,8 @@ impl Planner<'_> {
         let is_default = service.deployed.is_none() && !service.is_job && !service.starts_first;
         let value = given.or_else(|| is_default.then(|| "keep".to_owned()));
         let outcome = if value.as_ref().is_some_and(|value| word(value) == "keep") {
-            "survives updates, but starts empty if the task has to leave its node; give it a name to \
-             prevent that"
+            "survives updates, but starts empty if the task has to leave its node; give it a name with \
+             `shoal volume convert` to prevent that"
                 .to_owned()
         } else {
             format!(
