@@ -18,16 +18,13 @@ impl Content<'_> {
         !matches!(self, Content::Nothing)
     }
 
-    /// Whether a project path can be a copy of this data. Any checkout may have some tracked files.
+    /// Whether a directory on a node can be a copy of this data, although both are too large to compare.
     pub(crate) fn may_be_copied_to(self, other: &PathReport) -> bool {
-        match self {
-            Content::Nothing => true,
-            Content::Unknown => false,
-            Content::Files(own) => {
-                own.is_same_as(other)
-                    || other.kind.has_content() && own.files.is_some() && other.files >= own.files
-            }
-        }
+        let Content::Files(own) = self else { return false };
+        own.digest.is_none()
+            && other.digest.is_none()
+            && own.files.is_some()
+            && other.files >= own.files
     }
 }
 

@@ -36,6 +36,8 @@ pub(crate) struct Past<'a> {
     pub(crate) spellings: HashMap<&'a str, &'a String>,
     /// The data that an existing service mounts.
     pub(crate) in_use: HashSet<String>,
+    /// The same without orphans.
+    current: HashSet<String>,
     conversions: PathMap<&'a Conversion>,
     /// The read-only files of orphans, by their software and target.
     pub(crate) sent: HashMap<(Option<&'a str>, &'a str), FilesImage>,
@@ -86,6 +88,9 @@ impl<'a> Past<'a> {
         let software = software(&stack.name, &deployed.image);
         let is_inactive = fate == Some(Fate::Inactive);
         for (record, mount) in records_of(&stack.name, name, &deployed.mounts) {
+            if fate.is_none() {
+                self.current.insert(record.data.to_string());
+            }
             if fate.is_none() || !deployed.is_stopped {
                 self.in_use.insert(record.data.to_string());
             }
@@ -128,13 +133,18 @@ impl<'a> Past<'a> {
         self.by_source.get(spelling)?.host_path()
     }
 
+    /// Whether a revision has a mount with this source.
+    pub(crate) fn has_had(&self, spelling: &str) -> bool {
+        self.by_source.contains_key(spelling)
+    }
+
     pub(crate) fn was_converted(&self, data: &str) -> bool {
         self.conversions.containing(data).next().is_some()
     }
 
     /// Whether the stack has used this data, and has stopped using it.
     pub(crate) fn is_stale(&self, data: &str) -> bool {
-        !self.in_use.contains(data)
+        !self.current.contains(data)
             && (self.spellings.contains_key(data) || self.was_converted(data))
     }
 }

@@ -303,7 +303,9 @@ impl<'a> Facts<'a> {
         let is_in_use = self.past.in_use.contains(path) && !self.survey.is_missing_everywhere(path);
         // After `stack rm`, the user may have copied the data into another directory of a node.
         let is_copied = || {
-            self.project_node.is_some() && content.may_be_copied_to(&project.report(&bind.source))
+            self.project_node.is_some()
+                && project.report(&bind.source).files != Some(0)
+                && project.kind(&bind.source).has_content()
         };
         let stays = is_in_use || content.may_exist() && !is_copied();
         (stays && !self.allowed.leave.covers(path)).then(|| path.to_owned())

@@ -52,7 +52,13 @@ impl<'a> Guard<'a> {
             if let Some(service) = named.get(owner.id.as_str()) {
                 owners.insert(*service, owner);
             } else if let Some(service) = facts.services.get(&*owner.service) {
-                let is_recreated = is_wanted && service.deployed.is_none() && self.keeps(service);
+                // The owners come newest first, so `spare` has the ones that may have replaced this one.
+                let is_recreated = is_wanted
+                    && !sought(&stack.name, service)
+                        .iter()
+                        .any(|likeness| spare.contains_key(likeness))
+                    && service.deployed.is_none()
+                    && self.keeps(service);
                 if self.given_owner(service).is_none() && (is_recreated || !owner.is_removed) {
                     owners.insert(&service.name, owner);
                 }
@@ -208,7 +214,8 @@ fn likenesses<'a>(
             digests.map(Likeness::RemovedTarget).collect()
         }
         None if owner.is_removed => {
-            [Likeness::RemovedName(owner.service.strip_prefix(&owner.stack))].into()
+            let name = Likeness::RemovedName(owner.service.strip_prefix(&owner.stack));
+            digests.map(Likeness::RemovedTarget).chain([name]).collect()
         }
         _ => HashSet::new(),
     }

@@ -206,17 +206,26 @@ impl<'a> Guard<'a> {
             "{subject} would start empty, while the Compose project {} has its data in {place}",
             trace.project
         );
-        let safe = match new {
-            Some(volume) if trace.engine == Engine::Shoal && !trace.has_container => {
-                Some(Remedy::step("To take the data along", trace.data.convert_command(volume)))
+        let host = self.facts.survey.hostnames([&trace.node]);
+        let is_reachable = trace.engine == Engine::Shoal || trace.data.host_path().is_some();
+        let copy = match new.filter(|data| data.host_path().is_none()) {
+            Some(volume) if is_reachable && !trace.has_container => {
+                trace.data.convert_command(volume)
             }
-            _ => self.take_over(trace.project),
+            Some(volume) if is_reachable => {
+                format!("{} --node {}", trace.data.convert_command(volume), quoted(&host))
+            }
+            Some(DataId::Volume(volume)) => format!(
+                "tar -C \"$(docker volume inspect -f '{{{{.Mountpoint}}}}' {})\" -c . | shoal volume restore {volume}  # as root on {host}",
+                trace.data.quoted()
+            ),
+            _ => format!("# mount a named volume for {subject}, to get a command that fills it"),
         };
-        self.object(
-            Rule::LeftData,
-            danger,
-            safe.into_iter().chain([Remedy::leave(&trace.data)]).collect(),
-        );
+        let take_over =
+            if trace.has_container || !is_reachable { self.take_over(trace.project) } else { None };
+        let safe = take_over
+            .unwrap_or(Remedy::step("To take the data along, once no container writes it", copy));
+        self.object(Rule::LeftData, danger, vec![safe, Remedy::leave(&trace.data)]);
     }
 
     fn describe(&self, trace: &Trace<'_>) -> String {
@@ -228,7 +237,9 @@ impl<'a> Guard<'a> {
     /// `None` if this command cannot take over the project.
     pub(super) fn take_over(&self, project: &str) -> Option<Remedy> {
         let stack = self.facts.stack;
-        if stack.is_rollback || stack.adoption.is_some() {
+        let is_deployed = !stack.orphans.is_empty()
+            || stack.services.iter().any(|service| service.deployed.is_some());
+        if is_deployed || stack.is_rollback || stack.adoption.is_some() {
             return None;
         }
         let intention = "To stop the Compose project and go on with its data (as an admin)";

@@ -90,21 +90,25 @@ impl Guard<'_> {
             && facts.past.is_stale(&new.data)
             && !self.is_new(new);
         let is_filled = match found.kind {
-            PathKind::Directory if used.is_of_project() => had.may_be_copied_to(&found),
+            // Any checkout may have tracked files, or its owner's test data.
+            PathKind::Directory | PathKind::Binary if self.is_sent_first(used) => false,
+            PathKind::Directory if used.is_of_project() && new.data.host_path().is_some() => {
+                had.may_be_copied_to(&found)
+            }
             kind => kind.has_content(),
         };
         // No node can look into a volume on a file server or of a plugin.
         let is_opaque = new.data.host_path().is_none()
             && local_volume(&used.mount).is_none()
             && !is_template(used);
-        if is_equal || is_opaque || is_filled && !is_stale {
+        if is_equal || is_opaque || facts.is_adopted(&new.data) || is_filled && !is_stale {
             let text =
                 format!("{subject}: {} replaces {place}, whose data is not copied", new.data);
             return self.note(Weight::Warning, text);
         }
         let storage = match found.kind {
             _ if is_stale => "an outdated copy",
-            PathKind::Directory => "only this checkout's files",
+            PathKind::Directory | PathKind::Binary => "only this checkout's files",
             _ => "empty storage",
         };
         let owner = if old.service == new.service {
@@ -146,17 +150,21 @@ impl Guard<'_> {
         self.is_named(&self.facts.allowed.leave, old)
     }
 
+    /// Whether the mount starts with the files that this checkout sends.
+    fn is_sent_first(&self, used: &Use<'_>) -> bool {
+        let local = joined(&self.facts.stack.directory, &used.record.source);
+        matches!(used.record.data, DataId::ProjectFiles(_)) && !self.facts.volume_roots.has(&local)
+    }
+
     /// What the mount is going to show. Content that no node has described does not count.
     pub(super) fn report_of(&self, used: &Use<'_>) -> PathReport {
         let facts = self.facts;
         let record = &used.record;
-        let local = joined(&facts.stack.directory, &record.source);
-        let is_project_volume = matches!(record.data, DataId::ProjectFiles(_));
         if facts.is_adopted(&record.data) {
             return PathReport { kind: PathKind::Directory, ..PathReport::default() };
         }
-        if is_project_volume && !facts.volume_roots.has(&local) {
-            return self.project.report(&local);
+        if self.is_sent_first(used) {
+            return self.project.report(&joined(&facts.stack.directory, &record.source));
         }
         let data = bound_directory(&used.mount).map_or(record.data.clone(), DataId::parse);
         let nodes = if record.nodes.is_empty() {
@@ -229,7 +237,12 @@ impl Guard<'_> {
     /// The directory of a running service was moved, but not to where this checkout expects it.
     fn check_vanished(&mut self, used: &Use<'_>, former: &Former<'_>, found: &PathReport) {
         let old = &former.record;
-        let has_arrived = found.kind != PathKind::Missing && found.files != Some(0);
+        let new = &used.record;
+        let is_elsewhere = new.source != old.source && self.facts.past.has_had(&new.source);
+        let has_arrived = found.kind != PathKind::Missing
+            && found.files != Some(0)
+            && !is_elsewhere
+            && !self.is_sent_first(used);
         if !self.facts.claims.all.has(&old.data) || !self.facts.is_gone(old) {
             return;
         }

@@ -57,12 +57,15 @@ impl<'a> Lineage<'a> {
                 !former.is_inactive && !wanted.contains(&(service.as_str(), target.as_str()));
             if is_vacated && !mounted.has(data) && former.record.is_writable {
                 clues.push(Clue::SourceAndTarget(source, target));
-                if former.age <= MAX_AGE && facts.content_of(&former.record).may_exist() {
+                let has_moved = former.age == 0 && facts.is_gone(&former.record);
+                if has_moved
+                    || former.age <= MAX_AGE && facts.content_of(&former.record).may_exist()
+                {
                     clues.extend([
                         Clue::SoftwareAndTarget(former.software, target),
                         Clue::Service(service),
                     ]);
-                    if former.age == 0 && !mounted.meets(data) {
+                    if former.age == 0 && !has_moved && !mounted.meets(data) {
                         abandoned.push(former);
                     }
                 }

@@ -68,7 +68,9 @@ impl<'a> Guard<'a> {
             {
                 continue;
             }
-            let followed = used.record.data.host_path().and(moved.get(&*used.record.target));
+            let may_follow = used.record.data.host_path().is_some()
+                && (was_stopped || used.service.deployed.is_none());
+            let followed = if may_follow { moved.get(&*used.record.target) } else { None };
             let others = writers
                 .overlapping(storage)
                 .chain(followed)

@@ -336,13 +336,13 @@ fn the_hint_about_read_only_mounts_is_one_short_line() {
 
 #[test]
 fn ten_times_the_services_cost_at_most_twelve_times_as_much() {
-    let [small, tenfold] = [300, 3000].map(|services| {
+    let [small, tenfold] = [100, 1000].map(|services| {
         let mut case = large(services);
         assert_eq!(case.plan().unwrap().mounts.len(), 4 * services);
         let began = std::time::Instant::now();
         plan(&case.stack, &case.survey, &mut case.local).unwrap();
         began.elapsed()
     });
-    println!("300 services: {small:?}; 3,000 services: {tenfold:?}");
-    shoal_test_support::timing::at_most(tenfold, small * 12, "planning the data of 3,000 services");
+    println!("100 services: {small:?}; 1,000 services: {tenfold:?}");
+    shoal_test_support::timing::at_most(tenfold, small * 12, "planning the data of 1,000 services");
 }

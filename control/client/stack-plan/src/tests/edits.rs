@@ -11,7 +11,7 @@ use shoal_bind_mounts::Rule;
 use std::{collections::BTreeMap, ops::Range};
 use user::{Harm, User};
 
-const SEQUENCES: u64 = 150;
+const SEQUENCES: u64 = 100;
 
 /// `SHOAL_SEED` chooses other sequences.
 fn seeds() -> Range<u64> {

@@ -36,7 +36,7 @@ pub(super) async fn report(State(ctx): State<ApiContext>, body: Body) -> Answer 
         let mounts = Arc::new(MountTable::read());
         let reports = paths.iter().filter_map(|(name, wants_digest)| {
             if let Some(volume) = name.strip_prefix(VOLUME) {
-                return Some((name, describe_volume(ctx.runtime.volumes(), volume)));
+                return Some((name, describe_volume(ctx.runtime.volumes(), volume, *wants_digest)));
             }
             let mounts = Arc::clone(&mounts);
             let wants_digest = *wants_digest && !is_system_path(name);
@@ -59,7 +59,7 @@ fn describe(path: &Path, wants_digest: bool, mounts: &MountTable) -> PathReport 
     report
 }
 
-fn describe_volume(volumes: &Volumes, name: &str) -> PathReport {
+fn describe_volume(volumes: &Volumes, name: &str, wants_digest: bool) -> PathReport {
     let mut path = match volumes.content(name) {
         Ok(path) => path,
         Err(VolumeError::NotFound { .. }) => return PathReport::default(),
@@ -72,6 +72,7 @@ fn describe_volume(volumes: &Volumes, name: &str) -> PathReport {
     }
     PathReport {
         kind: PathKind::of(&path),
+        digest: if wants_digest { PathReport::digest_of(&path) } else { None },
         files: PathReport::files_in(&path),
         ..PathReport::default()
     }

@@ -20,7 +20,7 @@ use shoal_files::{PathKind, PathReport};
 use shoal_model::{
     Availability, Node, NodeState, RecordError, Service, State, TaskState, VolumeClaim,
     binds::{FilesImage, bind_source, mounts_of},
-    data::DataId,
+    data::{DataId, project_files},
 };
 use shoal_roles::Scope;
 use std::{
@@ -75,9 +75,7 @@ pub(super) async fn survey(
     let mut names = if limits.0.is_none() { paths_of(&request, &survey) } else { BTreeMap::new() };
     let timeout = if names.is_empty() { VOLUME_TIMEOUT } else { NODE_TIMEOUT };
     if request.wants_engines {
-        let volumes = request.volumes.iter().chain(survey.copies.keys());
-        let volumes = volumes.filter(|name| DataId::parse(name).host_path().is_none());
-        names.extend(volumes.map(|name| (format!("{VOLUME}{name}"), false)));
+        names.extend(volumes_of(&request, &survey));
     }
     if !names.is_empty() {
         ask_nodes(&cluster, &nodes, &names, timeout, &mut survey).await;
@@ -107,6 +105,24 @@ fn paths_of(request: &SurveyRequest, survey: &Survey) -> BTreeMap<String, bool> 
     let mut paths = BTreeMap::from_iter(request.paths.iter().map(|path| (path.clone(), false)));
     paths.extend(compared.map(|path| (shoal_common::clean_path(path), true)));
     paths
+}
+
+/// The same for volumes. Only one that the files no longer mount may have been copied.
+fn volumes_of(request: &SurveyRequest, survey: &Survey) -> BTreeMap<String, bool> {
+    let mut mounted = BTreeSet::new();
+    for source in
+        request.services.values().flat_map(mounts_of).filter_map(|mount| mount.source.as_deref())
+    {
+        mounted.extend(source.rsplit('/').next());
+    }
+    let names = request.volumes.iter().chain(survey.copies.keys());
+    let volumes = names.filter(|name| DataId::parse(name).host_path().is_none());
+    let entries = volumes.map(|name| {
+        let source = project_files::path(&request.stack, name).unwrap_or_else(|| name.clone());
+        let is_mounted = source.rsplit('/').next().is_some_and(|last| mounted.contains(last));
+        (format!("{VOLUME}{name}"), !is_mounted && request.volumes.contains(name))
+    });
+    entries.collect()
 }
 
 async fn ask_nodes(

@@ -161,6 +161,8 @@ impl User {
     /// `false` to undo the edit instead, which is what a remedy without a command advises.
     fn follow(&mut self, mut objections: Objections, request: &mut Request) -> Result<bool, Harm> {
         let is_careless = self.disabled.is_none() && self.random.random_bool(0.1);
+        // A former service that kept running on the left data would be a second copy of its program.
+        request.prune |= is_careless;
         for objection in &mut objections.all {
             self.diary.push(format!("! {}", objection.danger));
             if Some(objection.rule) == self.disabled
@@ -276,7 +278,11 @@ impl User {
         }
         // Replicas with a volume on each node were asked for, and have no common data.
         let Some(place) = places.first().filter(|_| places.len() == 1) else { return Ok(()) };
-        let has_backups = spec.label(BACKUP).is_some();
+        // A stopped orphan keeps the backups until it is removed.
+        let has_backups = self.world.state.services.values().any(|service| {
+            service.spec.mounts()[0].source == spec.mounts()[0].source
+                && service.spec.label(BACKUP).is_some()
+        });
         if memory.has_backups && !has_backups {
             self.diary.push(format!("{name} has no backups of {place:?}"));
             return Err(Harm::LostProtection);

@@ -351,6 +351,7 @@ pub(super) fn report(tree: Option<&Tree>) -> PathReport {
     let Some(tree) = tree else { return PathReport::default() };
     PathReport {
         kind: if tree.is_placeholder() { PathKind::Empty } else { PathKind::Directory },
+        digest: Some(tree.digest()),
         files: Some(tree.filled_files().filter(|path| !path.ends_with("README")).count() as u64),
         ..PathReport::default()
     }
