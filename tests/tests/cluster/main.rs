@@ -11,6 +11,7 @@ mod builds;
 mod cadvisor;
 mod churn;
 mod compose;
+mod compose_takeover;
 mod confined;
 mod control;
 mod databases;
