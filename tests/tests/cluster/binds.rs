@@ -121,6 +121,13 @@ fn a_deployer_s_project_is_seeded_merged_moved_and_never_overwrites_a_task() {
     assert_eq!(inside(manager, "backup", all), "two task row");
 
     let before = sh(manager, TASKS);
+    sh_fails(laptop, &after("mv data/settings ."), "shop --keep-files ./data\n");
+    sh_fails(
+        laptop,
+        &after("mv settings data; echo site >.gitignore; mv conf/site conf/README"),
+        "./conf lacks deployed files that Git ignores",
+    );
+    sh(laptop, "rm /var/lib/shop/conf/README");
     sh_fails(laptop, &after("echo mine >data/old; echo two >conf/site"), "  ./data/old\n");
     sh_fails(
         laptop,
