@@ -145,6 +145,11 @@ impl<'a> Deployment<'a> {
             plan.lines(cluster, &self.history).iter().for_each(|line| self.output.step(line));
             return Ok(());
         };
+        if let Some(reason) = &lease.unsupported {
+            self.output.warn(format!(
+                "no revision is recorded, and other deployments are not kept out: {reason}"
+            ));
+        }
         let beginning = Beginning {
             origin,
             content: plan.content(),

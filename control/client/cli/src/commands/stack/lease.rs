@@ -33,6 +33,8 @@ pub(crate) struct Lease {
     history: History,
     /// `None` if the cluster cannot keep histories.
     held: Option<Held>,
+    /// Why it cannot.
+    pub(super) unsupported: Option<String>,
 }
 
 struct Held {
@@ -49,7 +51,12 @@ impl Drop for Held {
 impl Lease {
     /// Waits for as long as another client keeps the lease.
     pub(crate) async fn acquire(client: &Client, stack: &str, output: &Output) -> CliResult<Lease> {
-        let mut lease = Lease { client: client.clone(), history: History::default(), held: None };
+        let mut lease = Lease {
+            client: client.clone(),
+            history: History::default(),
+            held: None,
+            unsupported: None,
+        };
         // The daemon rejects such a stack's services with a better message.
         if !is_stack_name(stack) {
             return Ok(lease);
@@ -66,9 +73,7 @@ impl Lease {
                 }
                 Err(error) => {
                     let Some(reason) = history::why_unsupported(&error) else { return Err(error) };
-                    output.warn(format!(
-                        "no revision is recorded, and other deployments are not kept out: {reason}"
-                    ));
+                    lease.unsupported = Some(reason.to_owned());
                     return Ok(lease);
                 }
             };
@@ -116,7 +121,11 @@ impl Lease {
     /// Records the result, if a revision has begun, and releases the lease. Fails if it was lost.
     pub(crate) async fn finish(self, outcome: Outcome) -> CliResult<()> {
         let Some(held) = &self.held else { return Ok(()) };
-        post(&self.client, &format!("{}/finish", held.path), &outcome).await.map(drop)
+        match post(&self.client, &format!("{}/finish", held.path), &outcome).await {
+            // A manager of an earlier version has become the leader. The changes were still made.
+            Err(CliError::Daemon { status: 501, .. }) => Ok(()),
+            result => result.map(drop),
+        }
     }
 }
 
