@@ -36,6 +36,8 @@ pub struct Plan {
     pub notes: Vec<Note>,
     /// The data behind each mount.
     pub mounts: Vec<PlannedMount>,
+    /// The targets of each new service's anonymous volumes, which get their names with the service.
+    pub new_anonymous: BTreeMap<String, Vec<String>>,
     /// The pruned services whose tasks must have stopped before any service starts on their data.
     pub stop_first: BTreeSet<String>,
     /// A plan that has any is not handed out.

@@ -88,6 +88,9 @@ impl<'a> Guard<'a> {
             }
             if let Some(owner) = owners.get(&*service.name) {
                 self.hand_over(service, owner, orphans.get(&*owner.service).copied());
+            } else if service.deployed.is_none() {
+                let targets = anonymous_targets(service.mounts()).map(str::to_owned);
+                self.plan.new_anonymous.insert(service.name.clone(), targets.collect());
             }
         }
         owners

@@ -45,5 +45,13 @@ pub(super) fn rows(plan: &Plan, survey: &Survey) -> Vec<DataRow> {
             is_new: mounts.iter().all(|mount| mount.is_new),
         }
     });
-    rows.collect()
+    let anonymous = plan.new_anonymous.iter().flat_map(|(service, targets)| {
+        targets.iter().map(move |target| DataRow {
+            name: format!("anonymous volume at {target}"),
+            services: [service.clone()].into(),
+            nodes: Default::default(),
+            is_new: true,
+        })
+    });
+    rows.chain(anonymous).collect()
 }
