@@ -59,6 +59,7 @@ impl<'a> Guard<'a> {
                 Some(_) => {}
             }
         }
+        let mut unchecked = Nodes::new();
         for used in starting {
             let storage = storage_of(used);
             let was_stopped =
@@ -78,6 +79,20 @@ impl<'a> Guard<'a> {
             for writer in Vec::from_iter(others.take(MAX_NAMED)) {
                 self.object_to_writer(used, writer);
             }
+            if !self.is_new(&used.record) {
+                unchecked.extend(used.record.nodes.iter().cloned());
+            }
+        }
+        // If no node has listed its containers, the manager is too old to ask, which has its own warning.
+        let listed = Nodes::from_iter(facts.survey.engines().map(|(node, _)| node.clone()));
+        if !listed.is_empty() && !unchecked.is_subset(&listed) {
+            let hosts = facts.survey.hostnames(unchecked.difference(&listed));
+            self.note(
+                Weight::Warning,
+                format!(
+                    "cannot check whether a container on {hosts} also writes this stack's data"
+                ),
+            );
         }
     }
 
@@ -157,6 +172,12 @@ impl<'a> Guard<'a> {
                 remedies
                     .push(Remedy::step("If this stack replaces the other (its data stays)", step));
                 format!("the service {}", neighbour.record.service)
+            }
+            // A deployer's token learns neither the id nor the name of a foreign container.
+            Writer::Container { container, node, .. } if container.id.is_empty() => {
+                let step = "# ask an admin, whose dry run names it".to_owned();
+                remedies.push(Remedy::step("To stop the container", step));
+                format!("a container on {}", facts.survey.hostnames([*node]))
             }
             Writer::Container { container, node, .. } => {
                 let host = facts.survey.hostnames([*node]);
