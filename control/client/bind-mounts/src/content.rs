@@ -1,6 +1,6 @@
 //! Where a piece of data is, and whether it holds anything.
 use crate::{NodeId, storage::Facts, survey::Nodes};
-use shoal_files::PathReport;
+use shoal_files::{PathKind, PathReport};
 use shoal_model::{data::DataId, stacks::MountRecord};
 
 /// What is known about the content of a volume or path.
@@ -16,6 +16,11 @@ pub(crate) enum Content<'a> {
 impl Content<'_> {
     pub(crate) fn may_exist(self) -> bool {
         !matches!(self, Content::Nothing)
+    }
+
+    /// A single text file is almost always configuration that was mounted without `:ro`.
+    pub(crate) fn is_configuration(self) -> bool {
+        matches!(self, Content::Files(report) if report.kind == PathKind::Text)
     }
 
     /// Whether a directory on a node can be a copy of this data, although both are too large to compare.

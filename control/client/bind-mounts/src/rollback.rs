@@ -68,6 +68,11 @@ fn keep(
     today: &Former<'_>,
 ) {
     let data = &today.record.data;
+    let exists_still =
+        DataId::of_mount(then).is_some_and(|old| !facts.survey.is_missing_everywhere(&old));
+    if exists_still && facts.content_of(&today.record).is_configuration() {
+        return;
+    }
     if facts.allowed.leave.covers(data) || matches!(data, DataId::Anonymous(_)) {
         return;
     }

@@ -176,7 +176,8 @@ impl Stack {
         request
             .paths
             .extend(self.adoption.iter().flat_map(|adoption| adoption.paths.values().cloned()));
-        request.wants_engines |= self.adoption.is_some() || !self.consents.leave_data.is_empty();
+        request.wants_engines |=
+            self.is_rollback || self.adoption.is_some() || !self.consents.leave_data.is_empty();
         if !request.paths.is_empty() {
             request.paths.insert(self.directory.clone());
         }

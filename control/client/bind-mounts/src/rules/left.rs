@@ -86,6 +86,7 @@ impl Guard<'_> {
         }
         let is_equal = matches!(had, Content::Files(report) if report.is_same_as(&found));
         let is_stale = found.kind.has_content()
+            && !had.is_configuration()
             && old.data != new.data
             && facts.past.is_stale(&new.data)
             && !self.is_new(new);

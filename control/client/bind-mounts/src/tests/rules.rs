@@ -56,6 +56,7 @@ impl Case {
         self.has("n2", path, "rows");
         self.engines("n2").containers.push_mut(Container {
             engine: Engine::Docker,
+            id: "c1".into(),
             name: "db-1".into(),
             compose: Some(ComposeLabels {
                 project: project.into(),
@@ -306,6 +307,30 @@ fn a_node_s_directory_can_replace_the_volume_that_a_laptop_has_created() {
     );
     case.stack.consents.leave_data.push("shop_project-path.data".into());
     assert_eq!(kept(&case.plan().unwrap()), ["/srv/shop/data@n2"]);
+}
+
+#[test]
+fn a_rollback_returns_to_a_configuration_file_but_not_to_old_data() {
+    let mut case = Case::outside();
+    case.stack.is_rollback = true;
+    case.service("shop_web", &["/srv/old:/d"]);
+    case.runs("n1", "/srv/new:/d");
+    case.has("n1", "/srv/old", "one");
+    case.has("n1", "/srv/new", "two");
+    assert_eq!(mounted(&case.plan().unwrap(), "shop_web", "/d")[0]["Source"], "/srv/new");
+    for path in ["/srv/old", "/srv/new"] {
+        case.has("n1", path, "").kind = PathKind::Text;
+    }
+    assert!(case.plan().unwrap().services["shop_web"].mounts.is_empty());
+}
+
+#[test]
+fn a_node_that_has_not_listed_its_containers_is_named() {
+    let mut case = Case::outside();
+    case.service("shop_db", &["shop_rows:/d"]);
+    case.volume("shop_rows", PathKind::Directory);
+    case.engines("n2");
+    assert!(warns(&case.plan().unwrap(), "cannot check whether a container on n1"));
 }
 
 /// Deployed services, each with a path and a volume of its own, and a path that all share.
