@@ -287,3 +287,10 @@ fn small_files_cannot_describe_a_huge_stack() {
         assert_eq!(error, Some(StackError::TooLarge.to_string()), "{keys}");
     }
 }
+
+#[test]
+fn nested_aliases_are_rejected_before_they_are_expanded() {
+    let level = |number: u8| format!("x-{number}: &a{number} [*a{0}, *a{0}]\n", number - 1);
+    let text = format!("x-0: &a0 x\n{}", String::from_iter((1..30).map(level)));
+    assert!(read_all(&text).unwrap_err().ends_with("once aliases are expanded"));
+}

@@ -5,8 +5,11 @@ use serde::{
     de::{DeserializeOwned, IgnoredAny, MapAccess, SeqAccess, Visitor},
 };
 use serde_json::Value;
-use serde_saphyr::Tagged;
-use std::fmt;
+use serde_saphyr::{
+    Budget, Tagged,
+    granit_parser::{Event, Parser},
+};
+use std::{collections::BTreeMap, fmt};
 
 const RESET: &str = "!reset";
 const OVERRIDE: &str = "!override";
@@ -21,6 +24,7 @@ pub(super) struct Document {
 
 /// The documents of a file, between which it has `---`.
 pub(super) fn parse(text: &str) -> Result<Vec<Document>, String> {
+    check_aliases(text)?;
     let document = |value| Document { value, replaced: Vec::new() };
     let mut all: Vec<Document> = read(text)?.into_iter().map(document).collect();
     if text.contains(RESET) || text.contains(OVERRIDE) {
@@ -34,6 +38,43 @@ pub(super) fn parse(text: &str) -> Result<Vec<Document>, String> {
         }
     }
     Ok(all)
+}
+
+/// Rejects too many repetitions by counting them. The parser would first build them up to its limit.
+fn check_aliases(text: &str) -> Result<(), String> {
+    struct Collection {
+        anchor: usize,
+        nodes_before: usize,
+    }
+    if !text.contains('&') {
+        return Ok(());
+    }
+    let limit = Budget::default().max_nodes;
+    let mut nodes = 0;
+    let mut open = Vec::new();
+    let mut sizes = BTreeMap::new();
+    // Syntax errors are reported when the file is read.
+    for (event, _) in Parser::new_from_str(text).map_while(Result::ok) {
+        match event {
+            Event::Scalar(..) => nodes += 1,
+            // Any other anchor is on a scalar.
+            Event::Alias(anchor) => nodes += sizes.get(&anchor).copied().unwrap_or(1),
+            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
+                open.push(Collection { anchor, nodes_before: nodes });
+                nodes += 1;
+            }
+            Event::SequenceEnd | Event::MappingEnd => {
+                sizes.extend(open.pop().map(|ended| (ended.anchor, nodes - ended.nodes_before)));
+            }
+            _ => {}
+        }
+        if nodes > limit {
+            return Err(format!(
+                "it has more than {limit} keys and values once aliases are expanded"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Removes the key at the end of a path, if it is there.
