@@ -130,7 +130,7 @@ volumes: { data: }";
         };
         let node = ok(&server, &["service", "ps", "--format", "{{.Node}}", "s_a.b"]);
         assert_eq!(row("s_a.b ")[1..], ["converged", node.trim(), "*:8080->80/tcp,", "a.example"]);
-        assert_eq!(row("s_data ")[1], data, "{printed}");
+        assert_eq!(row("s_data ")[1..3], [data, row("s_db ")[2]], "{printed}");
     }
 }
 

@@ -3,7 +3,10 @@ mod files;
 
 pub(super) use files::LocalFiles;
 
-use super::{deployment::Deployment, output::DataRow};
+use super::{
+    deployment::Deployment,
+    output::{DataRow, merged},
+};
 use crate::{client::Client, error::CliResult};
 use futures_util::future::try_join_all;
 use shoal_bind_mounts::{Plan, PlannedMount, Survey, Weight};
@@ -11,14 +14,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn explain(deployment: &Deployment<'_>, plan: &Plan) {
     let Deployment { flags, output, .. } = deployment;
+    let mut actions = Vec::new();
     for note in &plan.notes {
         match note.weight {
             Weight::Warning => output.warn(&note.text),
-            Weight::Action if !flags.quiet => output.step(&note.text),
             _ if flags.dry_run => output.step(&note.text),
+            Weight::Action if !flags.quiet => actions.push(&note.text),
             Weight::Action | Weight::Detail => {}
         }
     }
+    merged(actions.into_iter()).iter().for_each(|line| output.step(line));
 }
 
 /// Creates and records the host paths. Running tasks do not notice that.

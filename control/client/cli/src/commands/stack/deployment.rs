@@ -7,7 +7,7 @@ use super::{
     bridges::Bridges,
     cluster_check, facts, history,
     lease::Lease,
-    output::DataRow,
+    output::{DataRow, merged},
     rollout, steps,
     submission::Logins,
     takeover,
@@ -120,7 +120,7 @@ impl<'a> Deployment<'a> {
     }
 
     fn explain(&self, plan: &Plan) {
-        plan.messages.notes.iter().for_each(|note| self.output.note(note));
+        merged(plan.messages.notes.iter()).iter().for_each(|note| self.output.note(note));
         binds::explain(self, &plan.data);
         let unsent = plan
             .services

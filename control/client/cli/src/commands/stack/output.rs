@@ -4,9 +4,11 @@
 //! prints, and a line of progress every few seconds.
 
 mod board;
+mod notes;
 mod summary;
 mod warnings;
 
+pub(crate) use notes::merged;
 pub(crate) use summary::DataRow;
 
 use crate::{client::Client, output::footer, terminal};
@@ -70,7 +72,10 @@ impl Output {
     /// A step that creates or updates a service. A terminal shows it in the service's line.
     pub(crate) fn service_step(&self, service: &str, text: impl Display) {
         if self.0.lock().mode == Mode::Terminal {
-            self.progress(service, text);
+            self.progress(
+                service,
+                text.to_string().replacen(&format!(" service {service}"), "", 1),
+            );
         } else {
             self.step(text);
         }
@@ -105,8 +110,9 @@ impl Output {
     pub(crate) async fn summary(&self, client: &Client, stack: &str, data: &[DataRow]) {
         let deployed = summary::Deployed::fetch(client, stack).await;
         let mut state = self.0.lock();
+        let mut data = data.to_vec();
         let services = match deployed {
-            Ok(deployed) => deployed.table(&state.board),
+            Ok(deployed) => deployed.table(&state.board, &mut data),
             // The deployment itself has succeeded.
             Err(error) => {
                 state.warnings.add(&format!("cannot list the services of {stack}: {error}"));
@@ -114,7 +120,7 @@ impl Output {
             }
         };
         state.finish();
-        for table in [services, summary::data_table(data)] {
+        for table in [services, summary::data_table(&data)] {
             if !table.is_empty() {
                 print!("\n{table}");
             }

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAX_NAMES: usize = 3;
 
 /// A volume or path that the stack mounts.
+#[derive(Clone)]
 pub(crate) struct DataRow {
     pub(crate) name: String,
     /// The services that mount it.
@@ -45,7 +46,8 @@ impl Deployed {
         Ok(Deployed { services, tasks, nodes: client.get("/nodes").await? })
     }
 
-    pub(super) fn table(&self, board: &Board) -> String {
+    /// Data that no node has reported yet gets the nodes of its services.
+    pub(super) fn table(&self, board: &Board, data: &mut [DataRow]) -> String {
         let hosts =
             self.nodes.iter().map(|node| (at(node, "/ID"), at(node, "/Description/Hostname")));
         let hosts = BTreeMap::from_iter(hosts);
@@ -54,16 +56,22 @@ impl Deployed {
             tasks.entry(at(task, "/ServiceID")).or_default().push(task);
         }
         let mut table = Table::new(&["SERVICE", "STATE", "NODE", "ADDRESS"]);
+        let mut places = BTreeMap::new();
         for service in &self.services {
             let name = at(service, "/Spec/Name");
             let tasks = current(tasks.remove(at(service, "/ID")).unwrap_or_default());
             let nodes = tasks.iter().filter_map(|task| hosts.get(at(task, "/NodeID")).copied());
+            places.insert(name, Vec::from_iter(nodes.clone().map(str::to_owned)));
             let running = tasks.iter().filter(|task| at(task, "/Status/State") == "running");
             let state = match board.result(name).and_then(|text| text.rsplit(": ").next()) {
                 Some(result) => result.to_owned(),
                 None => format!("{} running", running.count()),
             };
             table.row(vec![name.to_owned(), state, cell(nodes), addresses(service, &tasks)]);
+        }
+        for row in data.iter_mut().filter(|row| row.nodes.is_empty()) {
+            let nodes = row.services.iter().filter_map(|service| places.get(service.as_str()));
+            row.nodes = nodes.flatten().cloned().collect();
         }
         table.render()
     }
@@ -127,7 +135,7 @@ pub(super) fn data_table(data: &[DataRow]) -> String {
     table.render()
 }
 
-fn cell<'a>(names: impl Iterator<Item = &'a str>) -> String {
+pub(super) fn cell<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let names = Vec::from_iter(BTreeSet::from_iter(names.filter(|name| !name.is_empty())));
     match names.len() {
         0 => "-".to_owned(),
