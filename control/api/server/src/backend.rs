@@ -1,6 +1,8 @@
 //! The cluster backend of the API server. The daemon implements it on top of its manager and agent.
 use futures_util::stream::BoxStream;
+use parking_lot::Mutex;
 use shoal_common::boxed;
+use shoal_decisions::{Allocator, TableBudget};
 use shoal_model::{
     Availability, ControlCall, ControlError, ErrorKind, Holdings, LogLine, LogOptions, LogSelector,
     State, docker,
@@ -115,7 +117,14 @@ pub trait Swarm: Send + Sync + 'static {
     async fn call(&self, call: ControlCall) -> Result<String, ControlError>;
 
     /// Makes a change only in a copy of the state, or fails as [`Swarm::call`] would. Blocks.
-    fn rehearse(&self, copy: &mut State, call: ControlCall) -> Result<(), ControlError>;
+    /// `budget` and `allocator` follow that copy, so that a call does not read all services again.
+    fn rehearse(
+        &self,
+        copy: &mut State,
+        budget: &Mutex<TableBudget>,
+        allocator: &mut Allocator,
+        call: ControlCall,
+    ) -> Result<(), ControlError>;
 
     /// The routes that the HTTP proxy would have in a copy of the state. Blocks.
     fn rehearse_routes(&self, copy: &State) -> shoal_routes::RouteTable;

@@ -4,8 +4,10 @@ use super::{
     JoinTask, Membership,
     errors::{is_wrong_key, not_resumed, unavailable, unknown},
 };
+use parking_lot::Mutex;
 use shoal_api::{LocalState, LogStream, Swarm, SwarmInfo};
 use shoal_common::boxed;
+use shoal_decisions::{Allocator, TableBudget};
 use shoal_manager::Manager;
 use shoal_model::{
     Availability, ControlCall, ControlError, ErrorKind, Holdings, LogOptions, LogSelector, Role,
@@ -171,8 +173,14 @@ impl Swarm for Membership {
         Ok(created)
     }
 
-    fn rehearse(&self, copy: &mut State, call: ControlCall) -> Result<(), ControlError> {
-        self.working_manager()?.rehearse(copy, call)
+    fn rehearse(
+        &self,
+        copy: &mut State,
+        budget: &Mutex<TableBudget>,
+        allocator: &mut Allocator,
+        call: ControlCall,
+    ) -> Result<(), ControlError> {
+        self.working_manager()?.rehearse(copy, budget, allocator, call)
     }
 
     fn rehearse_routes(&self, copy: &State) -> shoal_routes::RouteTable {

@@ -3,8 +3,9 @@
 use super::{Inner, MemorySwarm, now};
 use crate::backend::{LocalState, LogStream, Swarm, SwarmInfo};
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use shoal_common::boxed;
-use shoal_decisions::calls;
+use shoal_decisions::{Allocator, TableBudget, calls};
 use shoal_model::{
     Availability, Change, ControlCall, ControlError, ErrorKind, Holdings, LogLine, LogOptions,
     LogSelector, Object, Rotations, State, Task, docker,
@@ -190,7 +191,13 @@ impl Swarm for MemorySwarm {
     }
 
     /// This cluster has no leader whose checks could be run.
-    fn rehearse(&self, _: &mut State, _: ControlCall) -> Result<(), ControlError> {
+    fn rehearse(
+        &self,
+        _: &mut State,
+        _: &Mutex<TableBudget>,
+        _: &mut Allocator,
+        _: ControlCall,
+    ) -> Result<(), ControlError> {
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use crate::{
 use axum::{Extension, Router, body::Body, extract};
 use images::Draft;
 use serde_json::json;
-use shoal_decisions::protection::Omission;
+use shoal_decisions::{Allocator, TableBudget, protection::Omission};
 use shoal_model::{
     ControlCall, DependencyKind, RegistryAuth, State, docker,
     previews::{Deployment, Preview},
@@ -54,8 +54,17 @@ async fn check(
         move || {
             let _turn = turn;
             let copy = ctx.read(State::clone)?;
-            Rehearsal { ctx, limits, copy, before: None, problems: Vec::new(), drafts: Vec::new() }
-                .run(deployment)
+            Rehearsal {
+                ctx,
+                limits,
+                copy,
+                budget: TableBudget::default().into(),
+                allocator: Allocator::default(),
+                before: None,
+                problems: Vec::new(),
+                drafts: Vec::new(),
+            }
+            .run(deployment)
         }
     };
     let Rehearsed { drafts, prediction } = spawn_blocking(rehearse).await??;
@@ -69,6 +78,8 @@ struct Rehearsal {
     ctx: ApiContext,
     limits: Limits,
     copy: State,
+    budget: parking_lot::Mutex<TableBudget>,
+    allocator: Allocator,
     /// The copy before its first call. An unchanged stack needs none.
     before: Option<State>,
     problems: Vec<ApiError>,
@@ -137,7 +148,7 @@ impl Rehearsal {
     fn call(&mut self, call: ControlCall) -> Result<(), ApiError> {
         self.limits.check_in(&self.copy, &call)?;
         self.before.get_or_insert_with(|| self.copy.clone());
-        Ok(self.ctx.swarm.rehearse(&mut self.copy, call)?)
+        Ok(self.ctx.swarm.rehearse(&mut self.copy, &self.budget, &mut self.allocator, call)?)
     }
 
     /// Only of a service that the client may see.
@@ -153,7 +164,12 @@ impl Rehearsal {
             .check_in(&self.copy, &ControlCall::CreateNetwork { request: request.clone() })?;
         self.ctx.containers.complete_network(&mut request);
         if networks::is_for_cluster(&self.ctx, &request, &mut Vec::new())? {
-            self.ctx.swarm.rehearse(&mut self.copy, ControlCall::CreateNetwork { request })?;
+            self.ctx.swarm.rehearse(
+                &mut self.copy,
+                &self.budget,
+                &mut self.allocator,
+                ControlCall::CreateNetwork { request },
+            )?;
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Tries users' changes on a copy of the state, with the leader's checks. Any manager can do that.
 use super::{networks::new_network, validate};
 use crate::{Manager, clock, error::invalid, leader::format::migrates_for};
-use shoal_decisions::{allocate, calls};
+use parking_lot::Mutex;
+use shoal_decisions::{Allocator, TableBudget, calls};
 use shoal_identity::id;
 use shoal_model::{Change, ControlCall, ControlError, DataFormat, Object, ObjectKind, State};
 use std::sync::Arc;
@@ -13,13 +14,18 @@ impl Manager {
     }
 
     /// Makes a call's change in `copy` alone, or rejects it as the leader would.
-    pub fn rehearse(&self, copy: &mut State, call: ControlCall) -> Result<(), ControlError> {
+    /// `budget` and `allocator` follow that copy, so that a call does not read all services again.
+    pub fn rehearse(
+        &self,
+        copy: &mut State,
+        budget: &Mutex<TableBudget>,
+        allocator: &mut Allocator,
+        call: ControlCall,
+    ) -> Result<(), ControlError> {
         if migrates_for(copy, &call) {
             let migration = copy.migration(DataFormat::V7);
             apply(copy, vec![migration])?;
         }
-        // The manager's own budget follows the versions of the real state.
-        let budget = &Default::default();
         let changes = match call {
             ControlCall::CreateService { spec, auth } => {
                 let spec = super::services::admitted(*spec)?;
@@ -32,7 +38,7 @@ impl Manager {
                 // A client may wait for this update before the next call. Its old ports are then free.
                 service.previous_spec = None;
                 apply(copy, vec![Change::Put(Object::Service(Arc::new(service)))])?;
-                allocate(copy, clock::now())
+                allocator.allocate(copy, clock::now())
             }
             ControlCall::RemoveService { id } => {
                 vec![Change::Delete(ObjectKind::Service, id)]
