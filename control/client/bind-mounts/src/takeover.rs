@@ -93,6 +93,8 @@ pub struct ImageOrder {
     pub name: String,
     /// The id of a container whose image is meant, even if the tag has moved.
     pub container: Option<String>,
+    /// Its name in the engine, if Compose has built and named it.
+    pub built_as: Option<String>,
     /// Whether to prefer a registry's image to a copy.
     pub prefers_registry: bool,
     /// The header with the registry's credentials.
@@ -107,6 +109,8 @@ pub struct ProvidedImage {
     pub id: String,
     /// Its digest in a registry. `None` if it was built, loaded or copied.
     pub digest: Option<String>,
+    /// The paths at which it declares volumes.
+    pub volumes: BTreeSet<String>,
 }
 
 /// The result of a step that changes the project.

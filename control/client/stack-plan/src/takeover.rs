@@ -64,10 +64,36 @@ pub struct Takeover {
     pub orders: Orders,
     /// The names of the containers that stop.
     pub containers: Vec<String>,
-    /// The images that the node needs first, each with the id of a container that runs it.
-    pub images: BTreeMap<String, Option<String>>,
+    /// The images that the node needs first, by name.
+    pub images: BTreeMap<String, NeededImage>,
     /// What the user may not expect.
     pub warnings: Vec<String>,
+}
+
+/// What the project knows of an image.
+#[derive(Clone, Default, Debug)]
+pub struct NeededImage {
+    /// The id of a container that runs it.
+    pub container: Option<String>,
+    /// Its name in the project, if Compose has built and named it.
+    pub built_as: Option<String>,
+    /// The targets of the adopted anonymous volumes that the files lack, by the volumes' names.
+    implicit_volumes: BTreeMap<String, String>,
+}
+
+impl NeededImage {
+    /// Fails if no task would mount an adopted volume, given the paths that the image declares.
+    pub fn check_volumes(&self, declared: &BTreeSet<String>) -> Result<(), TakeoverError> {
+        match self.implicit_volumes.iter().find(|(_, target)| !declared.contains(*target)) {
+            Some((volume, target)) => Err(TakeoverError::LeftData {
+                mounts: format!(
+                    "neither the files nor the image have the anonymous volume at {target}"
+                ),
+                flags: format!("--leave-data {volume}"),
+            }),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Finds the project, and matches its data with the request's mounts.
@@ -136,8 +162,8 @@ fn images(
     request: &Request,
     findings: &Findings,
     site: &Site<'_>,
-) -> BTreeMap<String, Option<String>> {
-    let mut images = BTreeMap::<_, Option<String>>::new();
+) -> BTreeMap<String, NeededImage> {
+    let mut images = BTreeMap::<_, NeededImage>::new();
     for (key, service) in &request.stack.services {
         let image = service.spec.image();
         if image.is_empty() || request.made_images.contains(image) {
@@ -147,8 +173,22 @@ fn images(
         let same = site.replicas(key).find(|container| {
             findings.only_built.contains(key) || full_name(&container.image) == name
         });
-        let runner = images.entry(name).or_default();
-        *runner = runner.take().or(same.map(|container| container.id.clone()));
+        let needed = images.entry(name).or_default();
+        needed.container = needed.container.take().or(same.map(|container| container.id.clone()));
+        if findings.only_built.contains(key) {
+            needed.built_as = Some(format!("{}-{key}", site.project).to_lowercase());
+        }
+        let targets = service.spec.mounts().iter().flat_map(|mount| &mount.target);
+        let targets = BTreeSet::from_iter(targets.map(|target| shoal_common::clean_path(target)));
+        for mount in site.replicas(key).flat_map(|container| &container.mounts) {
+            if let Some(volume) = mount.volume.as_ref().and_then(|name| site.volume(name))
+                && !volume.is_empty
+                && !targets.contains(&mount.target)
+                && !request.consents.leave_data.contains(&volume.name)
+            {
+                needed.implicit_volumes.insert(volume.name.clone(), mount.target.clone());
+            }
+        }
     }
     images
 }

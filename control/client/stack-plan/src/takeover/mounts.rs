@@ -259,7 +259,7 @@ impl<'a> Matcher<'a> {
         Ok(())
     }
 
-    fn check_left(&mut self, unmatched: &[Unmatched<'_>]) -> Result<(), TakeoverError> {
+    fn check_left(&self, unmatched: &[Unmatched<'_>]) -> Result<(), TakeoverError> {
         let mut left = BTreeMap::new();
         for Unmatched { container, mount, has_successor } in unmatched {
             let data = mount.volume.as_ref().unwrap_or(&mount.path);
@@ -276,11 +276,37 @@ impl<'a> Matcher<'a> {
                 left.insert(format!("--leave-data {}", DataId::parse(data).quoted()), line);
             }
         }
+        for name in self.stray_volumes() {
+            left.insert(
+                format!("--leave-data {name}"),
+                format!("the files lack the volume {name}"),
+            );
+        }
         if left.is_empty() {
             return Ok(());
         }
         let (flags, mounts): (Vec<_>, Vec<_>) = left.into_iter().unzip();
         Err(TakeoverError::LeftData { mounts: mounts.join("\n  "), flags: flags.join(" ") })
+    }
+
+    /// Of a project that is down, the volumes with its prefix that nothing would use.
+    fn stray_volumes(&self) -> Vec<&'a str> {
+        let site = self.site;
+        if site.containers().next().is_some() {
+            return Vec::new();
+        }
+        let report = &site.inspection.report;
+        let prefix = format!("{}_", site.project);
+        let stray = report.volumes.iter().filter(|volume| {
+            let mut mounts = report.containers.iter().flat_map(|container| &container.mounts);
+            volume.engine == site.engine
+                && volume.name.starts_with(&prefix)
+                && !volume.is_empty
+                && !self.is_left(&volume.name)
+                && !self.orders.volumes.values().any(|order| order.source == volume.name)
+                && !mounts.any(|mount| mount.volume.as_ref() == Some(&volume.name))
+        });
+        stray.map(|volume| volume.name.as_str()).collect()
     }
 
     /// Whether `--leave-data` names this volume or path.

@@ -100,7 +100,10 @@ fn each_mount_gets_what_the_container_has_there() {
     assert_eq!(orders.paths["/home/app/data"], "/srv/app/data");
     let anonymous = AnonymousOwner::new(&orders.owners["db"], None).volume(1, "/image");
     assert_eq!(orders.volumes[anonymous.as_str()].transfer, Transfer::Copy);
-    assert_eq!(images["postgres:latest"].as_deref(), Some("c1"));
+    let image = &images["postgres:latest"];
+    assert_eq!(image.container.as_deref(), Some("c1"));
+    image.check_volumes(&BTreeSet::from(["/image".into()])).unwrap();
+    image.check_volumes(&BTreeSet::new()).unwrap_err();
 }
 
 #[test]
@@ -122,6 +125,10 @@ fn a_project_that_is_down_is_found_by_its_volumes_and_nothing_is_guessed() {
     case.stops_with("no container shows where /home/app/data is on n1");
     case.request.consents.leave_data.push("./data".into());
     assert_eq!(case.takeover().orders.volumes["shop_rows"].source, "app_rows");
+    case.findings.only_built.insert("db".into());
+    assert_eq!(case.takeover().images["postgres:latest"].built_as.as_deref(), Some("app-db"));
+    case.node().report.volumes[1].name = "app_uploads".into();
+    case.stops_with("add --leave-data app_uploads");
     let twin = case.node().clone();
     case.add_host("n2", Ok(twin));
     case.stops_with("several Compose projects");

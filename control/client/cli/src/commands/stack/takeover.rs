@@ -130,7 +130,7 @@ async fn provide_images(
     let Deployment { client, output, flags, .. } = deployment;
     let logins = Logins::read(client, &request.stack, flags.with_registry_auth)?;
     let mut digests = BTreeMap::new();
-    for (name, container) in &takeover.images {
+    for (name, needed) in &takeover.images {
         output.step(format!("Preparing image {name}"));
         let mut spellings = request.stack.services.values().map(|service| service.spec.image());
         let written =
@@ -139,12 +139,17 @@ async fn provide_images(
         let order = ImageOrder {
             engine: takeover.orders.engine,
             name: name.clone(),
-            container: container.clone(),
+            container: needed.container.clone(),
+            built_as: needed.built_as.clone(),
             prefers_registry,
             login: written.and_then(|image| logins.of_image(image)).map(str::to_owned),
         };
         let fetch = format!("/shoal/image-fetches/{}", escape(name));
-        match call(deployment, &takeover.node, Step::Image(order)).await {
+        let provided = call(deployment, &takeover.node, Step::Image(order)).await;
+        if let Ok(ProvidedImage { volumes, .. }) = &provided {
+            needed.check_volumes(volumes).map_err(|error| CliError::usage(error.to_string()))?;
+        }
+        match provided {
             Ok(ProvidedImage { digest: Some(digest), .. }) => {
                 digests.extend(prefers_registry.then(|| (name.clone(), digest)));
             }
@@ -157,7 +162,7 @@ async fn provide_images(
                 Err(error) => output.warn(format!("only {} has {name}: {error}", takeover.host)),
             },
             // Another node may have the image of a new service.
-            Err(_) if container.is_none() && client.post_empty(&fetch).await.is_ok() => {}
+            Err(_) if needed.container.is_none() && client.post_empty(&fetch).await.is_ok() => {}
             Err(error) => return Err(CliError::io(format!("image {name}"), error)),
         }
     }

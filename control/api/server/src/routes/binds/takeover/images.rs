@@ -24,6 +24,11 @@ pub(super) async fn provide(
         if let Some(present) = inspect(&own, name, name).await? {
             return Ok(present);
         }
+        if let Some(built) = &order.built_as {
+            return Err(ApiError::conflict(format!(
+                "the project has no image {built}: add --build"
+            )));
+        }
         return pull(&own, order, name).await;
     };
     if let Some(digest) = image.digest.as_ref().filter(|_| order.prefers_registry) {
@@ -54,7 +59,7 @@ async fn in_use(engine: &EngineApi, order: &ImageOrder) -> Result<Option<Provide
     {
         return Ok(Some(image));
     }
-    inspect(engine, &order.name, &order.name).await
+    inspect(engine, order.built_as.as_ref().unwrap_or(&order.name), &order.name).await
 }
 
 /// The digest is the one in the repository of `name`.
@@ -70,7 +75,9 @@ async fn inspect(
     let mut digests = image["RepoDigests"].as_array().into_iter().flatten();
     let digest =
         digests.find_map(|pinned| pinned.as_str()?.strip_prefix(&prefix)).map(str::to_owned);
-    Ok(image["Id"].as_str().map(|id| ProvidedImage { id: id.to_owned(), digest }))
+    let declared = image["Config"]["Volumes"].as_object().into_iter().flatten();
+    let volumes = declared.map(|(path, _)| shoal_common::clean_path(path)).collect();
+    Ok(image["Id"].as_str().map(|id| ProvidedImage { id: id.to_owned(), digest, volumes }))
 }
 
 async fn pull(own: &EngineApi, order: &ImageOrder, name: &str) -> Result<ProvidedImage, ApiError> {
