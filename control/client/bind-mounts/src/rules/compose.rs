@@ -53,7 +53,14 @@ impl<'a> Guard<'a> {
         }
         let traces = self.traces();
         let mut new = Vec::new();
-        for used in first
+        let first: HashSet<_> =
+            first.iter().map(|used| [&used.record.service, &used.record.target]).collect();
+        // A takeover that was undone leaves a revision, but the data is with the project again.
+        let open = Vec::from_iter(all.iter().filter(|used| {
+            first.contains(&[&used.record.service, &used.record.target])
+                || used.service.deployed.is_none() && !self.report_of(used).kind.has_content()
+        }));
+        for used in open
             .iter()
             .filter(|used| !is_disposable(&used.mount) && !facts.is_adopted(&used.record.data))
         {

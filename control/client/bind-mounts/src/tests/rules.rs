@@ -203,6 +203,27 @@ fn a_volume_does_not_start_empty_beside_the_compose_project_s() {
 }
 
 #[test]
+fn the_revision_of_an_undone_takeover_does_not_hide_the_project_s_volume() {
+    let mut case = Case::outside();
+    case.service("shop_db", &["shop_rows:/d"]);
+    case.declare("shop_rows", "rows");
+    let record = case.plan().unwrap().mounts.remove(0).record;
+    case.survey.earlier.push(PastMount {
+        stack: "shop".into(),
+        is_running: false,
+        started: Default::default(),
+        age: 1,
+        record,
+    });
+    case.engines("n2").volumes.push(EngineVolume {
+        engine: Engine::Docker,
+        name: "old_rows".into(),
+        ..EngineVolume::default()
+    });
+    case.advises("deploy --take-over=old");
+}
+
+#[test]
 fn a_laptop_finds_the_path_of_a_stopped_compose_project() {
     let mut case = Case::outside();
     case.service("shop_db", &["./data:/d"]);
