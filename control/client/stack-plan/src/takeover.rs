@@ -108,7 +108,8 @@ pub fn plan(
     tracing::debug!(site.project, node = site.host.name, ?site.engine, "found a Compose project");
     let active = Vec::from_iter(site.containers().filter(|container| container.is_active()));
     let diverged = site.inspection.diverged.first();
-    if site.is_finished() && active.is_empty() && diverged.is_none() {
+    let has_services = !cluster.services.is_empty();
+    if site.is_finished() && active.is_empty() && (has_services || diverged.is_none()) {
         return Ok(Decision::Deploy(format!("{} is already taken over", site.project)));
     }
     let host = site.host.name.clone();
@@ -122,7 +123,6 @@ pub fn plan(
             project: mark.project.clone(),
         });
     }
-    let has_services = !cluster.services.is_empty();
     if has_services && site.open_orders().is_none() {
         return Err(TakeoverError::StackExists { stack, project: site.project.to_owned(), host });
     }

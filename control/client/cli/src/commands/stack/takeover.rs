@@ -5,6 +5,7 @@ use super::{
     Project, deployment::Deployment, facts::concurrently, label, labelled, submission::Logins,
 };
 use crate::{
+    args::LogLines,
     client::Client,
     commands::send,
     error::{CliError, CliResult},
@@ -35,6 +36,10 @@ const FIRST_DELAY: Duration = Duration::from_millis(20);
 const MAX_DELAY: Duration = Duration::from_secs(1);
 /// The time for a node to report its new volumes to the leader.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The lines of each task that are shown after a failure.
+const LOG_LINES: usize = 10;
+/// The project is down while they are read.
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Adds the takeover to the request, and provides its images. The project goes on running.
 pub(super) async fn prepare(
@@ -196,6 +201,12 @@ pub(super) async fn around(
         ));
         return Ok(());
     };
+    show_logs(deployment).await;
+    // The services are about to be removed.
+    let error = error.to_string();
+    let error =
+        Vec::from_iter(error.lines().filter(|line| !line.starts_with("`shoal service explain")))
+            .join("\n");
     output.step(format!("The stack has not started: returning to the Compose project {project}"));
     Err(CliError::usage(match undo(deployment, takeover).await {
         Ok(()) => format!(
@@ -207,6 +218,16 @@ pub(super) async fn around(
              start it with Compose: fix the cause, and repeat this command"
         ),
     }))
+}
+
+/// The logs usually have the cause of a failure, and go away with the services.
+async fn show_logs(Deployment { client, stack, output, .. }: &Deployment<'_>) {
+    let tail = LOG_LINES.to_string();
+    let lines = LogLines { details: false, follow: false, since: None, tail, timestamps: false };
+    let shown = timeout(LOG_TIMEOUT, super::logs::run(client, stack, &[], lines, None)).await;
+    if !matches!(shown, Ok(Ok(()))) {
+        output.note("The stack's logs are not available");
+    }
 }
 
 /// Makes the adopted volumes the current copies, whatever an earlier attempt has claimed.
