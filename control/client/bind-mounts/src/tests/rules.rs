@@ -385,9 +385,13 @@ fn ten_times_the_services_cost_at_most_twelve_times_as_much() {
     let [small, tenfold] = [100, 1000].map(|services| {
         let mut case = large(services);
         assert_eq!(case.plan().unwrap().mounts.len(), 4 * services);
-        let began = std::time::Instant::now();
-        plan(&case.stack, &case.survey, &mut case.local).unwrap();
-        began.elapsed()
+        let rounds = if shoal_test_support::timing::is_on() { 7 } else { 1 };
+        let times = (0..rounds).map(|_| {
+            let began = std::time::Instant::now();
+            plan(&case.stack, &case.survey, &mut case.local).unwrap();
+            began.elapsed()
+        });
+        times.min().unwrap()
     });
     println!("100 services: {small:?}; 1,000 services: {tenfold:?}");
     shoal_test_support::timing::at_most(tenfold, small * 12, "planning the data of 1,000 services");
