@@ -239,6 +239,7 @@ fn mistakes_are_named() {
         ("services: {}".to_owned(), "no services"),
         ("srvices: { web: { image: web } }".to_owned(), "srvices is not allowed"),
         ("services: { web: {} }".to_owned(), "services.web: it has no image"),
+        (service("user:\u{a0}a\n    tty: true"), "line 4 has a non-breaking space"),
         (service("imge: x"), "services.web: service: Additional property imge"),
         (service("networks: [front]"), "undefined network \"front\""),
         (service("volumes: [data:/data]"), "undefined volume \"data\""),

@@ -95,8 +95,17 @@ fn read<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
     };
     let text = text.trim_start_matches('\u{feff}');
-    serde_saphyr::from_str_multiple_with_options(text, options)
-        .map_err(|error| shoal_common::yaml_limit(&error).unwrap_or_else(|| error.to_string()))
+    serde_saphyr::from_str_multiple_with_options(text, options).map_err(|error| {
+        shoal_common::yaml_limit(&error).unwrap_or_else(|| with_hint(&error, text))
+    })
+}
+
+/// Text from web pages has non-breaking spaces, which nobody can see in the parser's excerpt.
+fn with_hint(error: &serde_saphyr::Error, text: &str) -> String {
+    match text.lines().position(|line| line.contains('\u{a0}')) {
+        Some(index) => format!("{error}\nline {} has a non-breaking space (U+00A0)", index + 1),
+        None => error.to_string(),
+    }
 }
 
 /// The keys below a value that have one of the two tags, each with its path.
