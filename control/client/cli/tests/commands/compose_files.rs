@@ -147,3 +147,15 @@ fn an_existing_network_follows_the_attachable_key() {
         assert_eq!(shown.trim(), wanted);
     }
 }
+
+#[test]
+fn an_ignored_key_of_many_services_hides_no_other() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yml").display().to_string();
+    let mut text = "services:\n  s.2a: { image: a, uts: host }\n".to_owned();
+    text.extend((0..200).map(|number| format!("  s.{number}: {{ image: a, platform: linux }}\n")));
+    fs::write(&file, text).unwrap();
+    let (_, _, errors) = outcome(&server, &["stack", "config", "-c", &file]);
+    assert!(errors.contains("options: platform (200 times), services.s.2a.uts"), "{errors}");
+}

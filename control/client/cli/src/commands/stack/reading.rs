@@ -23,6 +23,9 @@ use std::{
 };
 use zeroize::Zeroizing;
 
+/// A key that more services have is reported once, with their number.
+const MAX_LISTED: usize = 3;
+
 /// The merged files of a stack.
 pub(crate) struct Project {
     file: Value,
@@ -107,11 +110,11 @@ impl Project {
             self.output.note(format!(
                 "`docker stack deploy` would ignore these options, and so replace their services' \
                  tasks: {}.{remedy}",
-                dropped.join(", ")
+                listed(dropped, &stack)
             ));
         }
         if !ignored.is_empty() {
-            self.output.note(format!("Ignoring unsupported options: {}", ignored.join(", ")));
+            self.output.note(format!("Ignoring unsupported options: {}", listed(&ignored, &stack)));
         }
         stack.warnings.iter().for_each(|warning| self.output.warn(warning));
         Ok(stack)
@@ -188,6 +191,24 @@ impl Project {
         self.stack()?;
         Ok(shoal_stackfile::print(self.file, &self.directory)?)
     }
+}
+
+/// Joins paths such as `services.web.platform`. A very long line would be cut, and hide rare keys.
+fn listed(paths: &[String], stack: &Stack) -> String {
+    let mut by_key: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for path in paths {
+        let key = path.strip_prefix("services.").and_then(|rest| {
+            // A service's name may have dots.
+            let mut dots = rest.rmatch_indices('.').map(|(dot, _)| dot);
+            dots.find(|dot| stack.services.contains_key(&rest[..*dot])).map(|dot| &rest[dot + 1..])
+        });
+        by_key.entry(key.unwrap_or(path)).or_default().push(path);
+    }
+    let parts = by_key.into_iter().map(|(key, paths)| match paths.len() {
+        0..=MAX_LISTED => paths.join(", "),
+        count => format!("{key} ({count} times)"),
+    });
+    Vec::from_iter(parts).join(", ")
 }
 
 /// The override files beside the `given` files that were not `read`. Compose applies one unless it
