@@ -51,6 +51,10 @@ async fn data_format(client: &Client, number: Option<u32>) -> CliResult<()> {
         println!(
             "This format stays for a day, and then as long as a manager has an earlier version."
         );
+        eprintln!(
+            "WARNING: format 6 has no stack histories, so any revisions were deleted. The next \
+             `shoal stack deploy` returns to format 7 if all managers support it."
+        );
     }
     Ok(())
 }
