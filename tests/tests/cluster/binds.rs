@@ -203,4 +203,5 @@ fn a_conversion_keeps_the_last_write_and_a_failed_one_changes_nothing() {
     assert_eq!(sh(worker, "xargs </var/lib/rows/log"), "start stop start stop");
     assert!(sh(manager, "shoal volume convert /var/lib/rows shop_db-d").contains("already"));
     sh_fails(manager, "shoal volume rm -f shop_db-d", "run the command there");
+    assert_eq!(manager.api("DELETE", "/volumes/shop_db-d?force=1", "").unwrap().status, 204);
 }

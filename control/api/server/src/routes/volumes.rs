@@ -132,9 +132,14 @@ async fn remove(
     params: Params,
     headers: axum::http::HeaderMap,
 ) -> Answer {
-    super::binds::check_removal(&ctx, &name, &headers).await?;
+    let agent = headers.get(axum::http::header::USER_AGENT);
+    let is_shoal = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"shoal/"));
+    if !is_shoal {
+        super::binds::check_removal(&ctx, &name).await?;
+    }
     let force = params.flag("force");
-    let holders = other_holders(&ctx, &name);
+    // Scripts for Docker force the removal on each node in turn, and expect success.
+    let holders = if force && !is_shoal { None } else { other_holders(&ctx, &name) };
     let volume = name.clone();
     let ignores_missing = holders.is_none();
     let removed = blocking(&ctx, move |volumes| match volumes.inspect(&volume) {

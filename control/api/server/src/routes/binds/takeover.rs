@@ -19,13 +19,7 @@ use crate::{
     params::Params,
     routes::ok,
 };
-use axum::{
-    Extension,
-    body::Body,
-    extract::State,
-    http::{HeaderMap, header},
-    response::IntoResponse as _,
-};
+use axum::{Extension, body::Body, extract::State, http::header, response::IntoResponse as _};
 use engine::EngineApi;
 use journal::Phase;
 use serde_json::{Value, json};
@@ -157,15 +151,7 @@ async fn undo(ctx: &ApiContext, mut journal: Journal) -> Result<Done, ApiError> 
 
 /// `docker compose down -v` removes volumes by name, also one that a stack has adopted in place and
 /// that no task holds at the moment. Compose cannot be told from Docker's other clients.
-pub(in crate::routes) async fn check_removal(
-    ctx: &ApiContext,
-    name: &str,
-    headers: &HeaderMap,
-) -> Result<(), ApiError> {
-    if headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"shoal/"))
-    {
-        return Ok(());
-    }
+pub(in crate::routes) async fn check_removal(ctx: &ApiContext, name: &str) -> Result<(), ApiError> {
     let ctx = ctx.clone();
     let name = name.to_owned();
     spawn_blocking(move || {
