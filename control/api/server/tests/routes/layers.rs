@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 /// The modules from the bottom up. Each may import those before it.
 const ORDER: &str = "backend image_source balancing diagnosis tunnel daemon metrics times pass error filters \
     browser server params stream api_version lookup session authorization convert events audit \
-    context limits task_usage cluster routes gate feature router serve memory testserver";
+    context fence limits task_usage cluster routes gate feature router serve memory testserver";
 
 /// The code in a file or directory, without comments; empty if there is none.
 fn code(path: &Path) -> String {
