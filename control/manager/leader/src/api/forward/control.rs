@@ -19,6 +19,11 @@ use tokio::time::{Instant, sleep, timeout};
 /// Timeout for this manager's state to become current.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Pauses before a leaving leader repeats its transfer. A busy successor can miss the first one, and
+/// would then count the absent manager in its quorum.
+const TRANSFER_PAUSES: [Duration; 3] =
+    [Duration::from_millis(200), Duration::from_millis(400), Duration::from_millis(800)];
+
 /// The control API on any manager.
 #[derive(Clone)]
 pub struct Control(pub(crate) Manager);
@@ -73,6 +78,14 @@ impl Control {
             }
         })?;
         self.0.transfer_leadership().await;
+        for pause in TRANSFER_PAUSES {
+            if !self.0.store().is_leader() {
+                break;
+            }
+            tracing::debug!(?pause, "this manager still leads; repeating the transfer");
+            sleep(pause).await;
+            self.0.transfer_leadership().await;
+        }
         self.0.call_leader(ManagerCall::RemoveManager { node_id: node_id.to_owned() }.into()).await
     }
 
