@@ -129,6 +129,10 @@ pub const OWN_COMMANDS: &[OwnCommand] = &[
     },
     OwnCommand { name: "stack logs", examples: &["shoal stack logs --follow --since 10m shop"] },
     OwnCommand {
+        name: "stack rollback",
+        examples: &["shoal stack rollback shop", "shoal stack rollback shop 3 --dry-run"],
+    },
+    OwnCommand {
         name: "status",
         examples: &[
             "shoal status",
@@ -157,6 +161,10 @@ pub const OWN_COMMANDS: &[OwnCommand] = &[
     OwnCommand {
         name: "volume backup",
         examples: &["shoal volume backup shop_data -o shop_data.tar"],
+    },
+    OwnCommand {
+        name: "volume convert",
+        examples: &["shoal volume convert /srv/shop/data shop_rows"],
     },
     OwnCommand {
         name: "volume move",
