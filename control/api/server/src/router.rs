@@ -36,7 +36,7 @@ pub fn read_only_router(ctx: ApiContext, nodes: Arc<dyn NodeApis>) -> Router {
     authorized(&ctx, Cluster::new(ctx.clone(), nodes, versioned(&ctx)).own_routes(), true)
 }
 
-pub(crate) fn versioned(ctx: &ApiContext) -> Router {
+fn versioned(ctx: &ApiContext) -> Router {
     let linearizable = middleware::from_fn_with_state(ctx.clone(), linearizable);
     let routes = routes::all((ctx.feature_routes)()).layer(linearizable).with_state(ctx.clone());
     let ctx = ctx.clone();

@@ -1,7 +1,7 @@
 //! One client for both engines of this host, since Shoal has Docker's API.
-use crate::{context::ApiContext, error::ApiError, params, router::versioned};
+use crate::{api_version::API_VERSION, context::ApiContext, error::ApiError, params, routes};
 use axum::{
-    Router,
+    Extension, Router,
     body::Body,
     extract::Request,
     http::{StatusCode, header, request::Builder},
@@ -33,7 +33,8 @@ pub(super) enum EngineApi {
 impl EngineApi {
     pub(super) async fn of(ctx: &ApiContext, engine: Engine) -> Result<EngineApi, ApiError> {
         if engine == Engine::Shoal {
-            return Ok(EngineApi::Shoal(versioned(ctx)));
+            let routes = routes::all(Vec::new()).layer(Extension(API_VERSION));
+            return Ok(EngineApi::Shoal(routes.with_state(ctx.clone())));
         }
         let docker = spawn_blocking(Docker::find).await?.map_err(failure)?;
         Ok(docker.and_then(|docker| docker.socket).map_or(EngineApi::Stopped, EngineApi::Docker))
