@@ -40,7 +40,7 @@ impl Cuts {
         let mut lines = Vec::from_iter(self.connections.iter().map(Cut::to_string));
         lines.extend(self.gaps.iter().cloned());
         if let Some(records) = &self.records {
-            let found = if self.connections.is_empty() { "no" } else { "no other" };
+            let found = if self.is_warning() { "no other" } else { "no" };
             lines.push(format!(
                 "{found} known connection would be cut; the records cover {records}"
             ));
