@@ -1,6 +1,9 @@
 //! Exponential back-off for loops that retry or poll.
 
-use std::time::Duration;
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    time::Duration,
+};
 
 /// A delay that doubles up to a limit. It has no clock: the caller sleeps.
 #[derive(Clone, Debug)]
@@ -33,6 +36,19 @@ impl Backoff {
         delay
     }
 
+    /// Like [`Self::advance`], but returns between half of the delay and all of it. Nodes that
+    /// failed together then retry at different times.
+    pub fn advance_with_jitter(&mut self) -> Duration {
+        // Each `RandomState` has new keys.
+        let random = RandomState::new().hash_one(()) as f64 / u64::MAX as f64;
+        Backoff::jittered(self.advance(), random)
+    }
+
+    /// Returns between half of `delay` and all of it, for a `random` from 0 to 1.
+    pub fn jittered(delay: Duration, random: f64) -> Duration {
+        delay.saturating_sub((delay / 2).mul_f64(1.0 - random.clamp(0.0, 1.0)))
+    }
+
     /// Returns to the first delay.
     pub fn reset(&mut self) {
         self.delay = self.first;
@@ -51,6 +67,18 @@ mod tests {
         }
         backoff.reset();
         assert_eq!(backoff.delay(), Duration::from_secs(1));
+    }
+
+    #[test]
+    fn jitter_spreads_delays_between_half_and_whole() {
+        let delay = Duration::from_secs(8);
+        assert_eq!(Backoff::jittered(delay, 0.0), delay / 2);
+        assert_eq!(Backoff::jittered(delay, 1.0), delay);
+
+        let mut backoff = Backoff::new(delay, delay);
+        let drawn: Vec<Duration> = (0..100).map(|_| backoff.advance_with_jitter()).collect();
+        assert!(drawn.iter().all(|one| (delay / 2..=delay).contains(one)), "{drawn:?}");
+        assert!(drawn.iter().any(|one| *one != drawn[0]), "{drawn:?}");
     }
 
     #[test]
