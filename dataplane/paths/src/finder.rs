@@ -9,10 +9,10 @@ mod tests;
 
 use crate::{
     Link, Member, PairKey, Path, PathStatus, PeerConfig, Route, StreamId,
-    budget::Budget,
     message::{self, Kind},
     path::Rank,
     peer::Peer,
+    rate_limit::RateLimit,
     search::Proof,
 };
 use std::{
@@ -104,7 +104,7 @@ pub struct Finder {
     /// This node's address outside its router.
     public: Option<SocketAddr>,
     relays: bool,
-    relayed: Budget,
+    relayed: RateLimit,
     /// One entry for each search.
     timers: BTreeSet<Timer>,
     commands: VecDeque<Command>,
@@ -130,7 +130,7 @@ impl Finder {
             last_relay: nobody,
             public: None,
             relays: true,
-            relayed: Budget::default(),
+            relayed: RateLimit::default(),
             timers: BTreeSet::new(),
             commands: VecDeque::new(),
         }

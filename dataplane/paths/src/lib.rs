@@ -10,9 +10,11 @@ mod key;
 mod message;
 mod path;
 mod peer;
+mod rate_limit;
 mod replay;
 mod search;
 
+pub use budget::{Budget, Priority};
 pub use finder::{Command, Finder, LocalNode, Rejection, Verdict};
 pub use frame::{FRAME_HEADER, FrameHeader};
 pub use key::PairKey;

@@ -2,8 +2,8 @@
 
 use crate::{
     Link, Member, PairKey, Path, PathStatus, Route, StreamId,
-    budget::Budget,
     path::Rank,
+    rate_limit::RateLimit,
     replay::ReplayFilter,
     search::{Proof, Search},
 };
@@ -66,8 +66,8 @@ pub(crate) struct Peer {
     pub(crate) last_dial: Option<Instant>,
     pub(crate) last_retry: Option<Instant>,
     pub(crate) replays: ReplayFilter,
-    pub(crate) reactions: Budget,
-    pub(crate) relayed: Budget,
+    pub(crate) reactions: RateLimit,
+    pub(crate) relayed: RateLimit,
 }
 
 impl Peer {
@@ -85,8 +85,8 @@ impl Peer {
             last_dial: None,
             last_retry: None,
             replays: ReplayFilter::default(),
-            reactions: Budget::default(),
-            relayed: Budget::default(),
+            reactions: RateLimit::default(),
+            relayed: RateLimit::default(),
             config,
         }
     }
