@@ -13,6 +13,7 @@
 //! | `requests` | routes and services whose requests all fail |
 //! | `returns` | nothing: it removes from the reports what a node's absence has caused |
 //! | `oom_kills` | running containers whose processes are killed for lack of memory |
+//! | `overload` | nodes that lack CPU time or bandwidth |
 //! | `paths` | which node is to blame when several paths have a problem |
 //! | `services` | services whose tasks do not run, and updates that have failed |
 //! | `schedules` | scheduled jobs whose runs fail or are left out |
@@ -41,6 +42,7 @@ mod names;
 pub(crate) mod nodes;
 mod oom_kills;
 mod overlaps;
+mod overload;
 mod own_copies;
 mod own_node;
 mod paths;

@@ -48,6 +48,8 @@ pub enum Fault {
     NodeDown,
     /// A node is paused or drained, and has tasks.
     NodeInactive,
+    /// A node lacks CPU time or bandwidth, so its overlay packets are late.
+    NodeOverloaded,
     /// Nodes run different versions.
     VersionsDiffer,
     /// A file system with Shoal's data has no room.

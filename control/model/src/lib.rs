@@ -126,7 +126,7 @@ pub use network_requests::{
 };
 pub use node_health::{
     EjectedTask, FailingPort, FaultyPath, FrozenBy, FrozenTask, KeptPort, NearlyFullDisk,
-    NodeHealth, PathFault,
+    NodeHealth, Overload, PathFault,
 };
 pub use objects::{
     AttachmentRequest, Availability, Cluster, ContainerAttachment, EndpointState, Grace,

@@ -40,6 +40,10 @@ pub struct NodeHealth {
     pub kept_ports: Vec<KeptPort>,
     /// Paths to other nodes with a problem.
     pub paths: Vec<FaultyPath>,
+    /// Set while the node is overloaded. It then lists no paths, because their measurements say
+    /// nothing about the network, and a leader of an earlier version would blame a firewall.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overload: Option<Overload>,
     /// Its paths within trusted subnets, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plain: Option<crate::PlainHealth>,
@@ -66,6 +70,29 @@ pub struct NodeHealth {
 impl NodeHealth {
     /// Maximum length of each list.
     pub const MAX_ENTRIES: usize = 16;
+
+    /// Replaces the paths and the overload with what `overlay` shows.
+    pub fn set_overlay(&mut self, overlay: &Overlay, now: Timestamp) {
+        self.paths = overlay.faulty_paths(now);
+        if overlay.overloaded {
+            let since = self.overload.map_or(now, |overload| overload.since);
+            let has_faulty_paths = self.paths.iter().any(|path| !path.uses_tls);
+            self.overload = Some(Overload { since, has_faulty_paths });
+            self.paths.clear();
+        } else {
+            self.overload = None;
+        }
+    }
+}
+
+/// A node's own timers are late, or the replies of many of its peers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Overload {
+    /// Since when.
+    pub since: Timestamp,
+    /// Whether paths to other nodes fail meanwhile.
+    pub has_faulty_paths: bool,
 }
 
 /// A port that a service publishes in the routing mesh, and that a single container had before.
@@ -253,6 +280,21 @@ mod tests {
             let found = overlay.faulty_paths(Timestamp(7));
             assert_eq!(found.first().map(|path| path.fault), fault, "{overlay:?}");
         }
+    }
+
+    #[test]
+    fn an_overloaded_node_accuses_no_path_until_the_overload_ends() {
+        let silent = OverlayPeer { unresponsive: true, ..OverlayPeer::default() };
+        let mut overlay = Overlay { overloaded: true, peers: vec![silent], ..Overlay::default() };
+        let mut health = NodeHealth::default();
+        health.set_overlay(&overlay, Timestamp(1));
+        health.set_overlay(&overlay, Timestamp(2));
+        assert_eq!(health.overload, Some(Overload { since: Timestamp(1), has_faulty_paths: true }));
+        assert_eq!(health.paths, []);
+        overlay.overloaded = false;
+        health.set_overlay(&overlay, Timestamp(3));
+        assert_eq!(health.overload, None);
+        assert_eq!(health.paths[0].fault, PathFault::Blocked);
     }
 
     #[test]

@@ -26,6 +26,9 @@ pub struct Overlay {
     pub mtu: u16,
     /// The other nodes.
     pub peers: Vec<OverlayPeer>,
+    /// Whether the node lacks CPU time or bandwidth, and has slowed its probes down.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub overloaded: bool,
     /// Why the node could not answer; empty if it could.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
@@ -105,6 +108,8 @@ impl OverlayPeer {
     pub fn path_summary(&self) -> String {
         if self.unresponsive {
             "no response".to_owned()
+        } else if self.path.is_empty() && self.handshake_seconds.is_none() {
+            "not used yet".to_owned()
         } else if self.explanation.is_empty() {
             self.path_label()
         } else {
@@ -137,6 +142,18 @@ impl OverlayPeer {
     pub(crate) fn is_narrow(&self, mtu: u16) -> bool {
         let allowance = if self.relay.is_empty() { 0 } else { RELAY_ALLOWANCE };
         self.mtu.is_some_and(|path| path < mtu.saturating_sub(allowance))
+    }
+
+    /// Replaces the problems that late packets explain. `node` is the overloaded end of the path,
+    /// and `mtu` is the overlay's.
+    pub fn blame_overload(&mut self, node: &str, mtu: u16) {
+        let all_arrived = self.loss == Some(0.0) && self.mtu.is_some() && !self.is_narrow(mtu);
+        if !self.problems.is_empty() && !all_arrived {
+            self.problems = vec![format!(
+                "probes are late or lost while {node} is overloaded: give it more CPU time or \
+                 bandwidth, and check again"
+            )];
+        }
     }
 
     /// Problems of the path, from fresh measurements. `mtu` is the overlay's. `received` is whether

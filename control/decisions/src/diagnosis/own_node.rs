@@ -28,6 +28,8 @@ pub struct OwnNode<'a> {
     /// Why it has no session with a manager, or why it has not joined or resumed its membership;
     /// empty otherwise.
     pub session_error: &'a str,
+    /// Whether a manager accepts its connections, but responds too late.
+    pub managers_are_slow: bool,
     /// Since when a member has had no session.
     pub disconnected_since: Option<Timestamp>,
     /// The copies of volumes that it holds. Only needed for a member without a session.
@@ -153,7 +155,11 @@ fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {
         );
     }
     if node.membership == OwnMembership::Member && !error.is_empty() {
-        found.push(managers_unreachable(node, &object));
+        if node.managers_are_slow {
+            found.push(managers_slow(node, &object));
+        } else {
+            found.push(managers_unreachable(node, &object));
+        }
     }
     if let Some(health) = node.health {
         found.extend(reports::of_node(name, health, now));
@@ -165,15 +171,24 @@ fn own_findings(node: &OwnNode<'_>, now: Timestamp) -> Vec<Finding> {
             let wrong = reports::wrong_clock(name, health.clock_ahead_seconds, "the leader's");
             found.push(Finding { since: health.clock_wrong_since, ..wrong });
         }
-        found.extend(health.paths.iter().map(|path| {
-            let (what, remedy) = super::paths::describe(path, "between them", name);
-            let object = format!("nodes {name} and {}", path.node);
-            let fault = super::paths::fault_of(path.fault);
-            let faulty = finding(super::paths::severity_of(path), fault, &object, what, remedy);
-            Finding { since: Some(path.since), ..faulty }
-        }));
+        found.extend(super::paths::of_own_node(name, &health.paths));
+        if let Some(overload) = health.overload {
+            found.extend(super::overload::of_node(name, overload, now));
+        }
     }
     found
+}
+
+/// The port is open and a manager's host is up, so neither a firewall rule nor a restore helps.
+fn managers_slow(node: &OwnNode<'_>, object: &str) -> Finding {
+    let what = format!(
+        "no manager responds in time, so the managers or this node may be overloaded: {}",
+        node.session_error
+    );
+    let remedy = "look for a lack of CPU time, memory or bandwidth here and on the managers, and \
+         run `shoal status` on a manager; this node keeps trying";
+    let found = finding(Severity::Warning, Fault::ManagersUnreachable, object, what, remedy);
+    Finding { since: node.disconnected_since, ..found }
 }
 
 /// With one manager, this is all that an operator has to recover from.

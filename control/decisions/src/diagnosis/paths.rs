@@ -4,10 +4,13 @@ use super::{finding, plural};
 use shoal_model::{
     Fault, FaultyPath, Finding, Node, NodeHealth, PathFault, Severity, State, Timestamp,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Bytes that the tunnel adds to a packet: IPv6, UDP and WireGuard headers, and the tag.
 const OVERHEAD: u16 = 80;
+/// Nodes, and single paths, that get a finding of their own for one kind of problem. The remaining
+/// paths share one.
+const MAX_SEPARATE: usize = 5;
 
 /// Paths with the same kind of problem, by the ids of their nodes in order.
 type Paths<'a> = BTreeMap<(&'a str, &'a str), Report<'a>>;
@@ -27,9 +30,14 @@ pub(super) fn findings(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Fin
             // A node that is down is reported as such.
             let other = state.nodes_with_key(&path.public_key).next();
             let place = |id| ready.binary_search_by_key(&id, |(node, _)| node.id.as_str()).ok();
-            let Some((other, _)) = other.and_then(place).map(|place| ready[place]) else {
+            let Some((other, other_health)) = other.and_then(place).map(|place| ready[place])
+            else {
                 continue;
             };
+            // So is one that is overloaded.
+            if other_health.overload.is_some() {
+                continue;
+            }
             let (a, b) = (node.id.as_str(), other.id.as_str());
             let paths = if path.uses_tls {
                 &mut over_tls
@@ -45,12 +53,39 @@ pub(super) fn findings(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Fin
     found.chain(blame(state, Fault::PortBlocked, over_tls)).collect()
 }
 
+/// The findings of the node `name`, which knows only its own paths.
+pub(super) fn of_own_node(name: &str, paths: &[FaultyPath]) -> Vec<Finding> {
+    let mut by_kind: BTreeMap<_, Vec<&FaultyPath>> = BTreeMap::new();
+    for path in paths {
+        by_kind.entry((fault_of(path.fault), path.uses_tls)).or_default().push(path);
+    }
+    let report = |path: &FaultyPath, object: String, between: &str| {
+        let (what, remedy) = describe(path, between, name);
+        let found = finding(severity_of(path), fault_of(path.fault), &object, what, remedy);
+        Finding { since: Some(path.since), ..found }
+    };
+    let mut found = Vec::new();
+    for similar in by_kind.into_values() {
+        if similar.len() > MAX_SEPARATE {
+            // The node's report has only the first paths.
+            let between = format!("between it and at least {} other nodes", similar.len());
+            let oldest = similar.into_iter().min_by_key(|path| path.since);
+            found.extend(oldest.map(|path| report(path, format!("node {name}"), &between)));
+        } else {
+            for path in similar {
+                found.push(report(path, format!("nodes {name} and {}", path.node), "between them"));
+            }
+        }
+    }
+    found
+}
+
 /// A path over TLS works, and the operator may be unable to change the firewall.
-pub(super) fn severity_of(path: &FaultyPath) -> Severity {
+fn severity_of(path: &FaultyPath) -> Severity {
     if path.uses_tls { Severity::Notice } else { Severity::Warning }
 }
 
-pub(super) fn fault_of(fault: PathFault) -> Fault {
+fn fault_of(fault: PathFault) -> Fault {
     match fault {
         PathFault::Blocked => Fault::PortBlocked,
         PathFault::Mtu(_) => Fault::SmallMtu,
@@ -62,7 +97,7 @@ pub(super) fn fault_of(fault: PathFault) -> Fault {
 /// no node in common one by one.
 fn blame(state: &State, fault: Fault, mut paths: Paths<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
-    loop {
+    for _ in 0..MAX_SEPARATE {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for &(a, b) in paths.keys() {
             *counts.entry(a).or_default() += 1;
@@ -75,6 +110,10 @@ fn blame(state: &State, fault: Fault, mut paths: Paths<'_>) -> Vec<Finding> {
         paths = others;
         found.extend(node_finding(state, fault, id, &own));
     }
+    if paths.len() > MAX_SEPARATE {
+        found.extend(cluster_finding(fault, &paths));
+        return found;
+    }
     let single = paths.iter().filter_map(|((a, b), report)| {
         let (a, b) = (state.nodes.get(*a)?.hostname(), state.nodes.get(*b)?.hostname());
         let object = format!("nodes {a} and {b}");
@@ -84,6 +123,14 @@ fn blame(state: &State, fault: Fault, mut paths: Paths<'_>) -> Vec<Finding> {
     });
     found.extend(single);
     found
+}
+
+fn cluster_finding(fault: Fault, paths: &Paths<'_>) -> Option<Finding> {
+    let nodes: BTreeSet<&str> = paths.keys().flat_map(|&(a, b)| [a, b]).collect();
+    let path = paths.values().next()?.path;
+    let (what, remedy) = describe(path, &format!("between {} nodes", nodes.len()), &path.node);
+    let since = paths.values().map(|report| report.since).min();
+    Some(Finding { since, ..finding(severity_of(path), fault, "cluster", what, remedy) })
 }
 
 fn node_finding(state: &State, fault: Fault, id: &str, paths: &Paths<'_>) -> Option<Finding> {
@@ -97,7 +144,7 @@ fn node_finding(state: &State, fault: Fault, id: &str, paths: &Paths<'_>) -> Opt
 }
 
 /// What is wrong with a path, and what to do. `between` names the path, `node` one of its ends.
-pub(super) fn describe(path: &FaultyPath, between: &str, node: &str) -> (String, String) {
+fn describe(path: &FaultyPath, between: &str, node: &str) -> (String, String) {
     let check = format!("`shoal overlay check` on {node} tests it");
     match path.fault {
         PathFault::Blocked => {

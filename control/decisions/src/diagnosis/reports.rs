@@ -31,6 +31,7 @@ pub(super) fn findings(state: &State, health: &HealthReports, now: Timestamp) ->
     found.extend(wrong_clocks(clocks, is_leader_behind));
     let root_ends = ready.iter().filter_map(|(_, health)| health.root_ends).min();
     found.extend(root_ends.map(|end| root_certificate(end, now)));
+    found.extend(super::overload::findings(&ready, now));
     found.extend(paths::findings(state, &ready));
     found.extend(ejected(state, health, &ready));
     found
@@ -158,12 +159,13 @@ fn root_certificate(end: Timestamp, now: Timestamp) -> Finding {
 }
 
 /// Whether it is the task's own fault if this node gets no answer from it. It is not if one of their
-/// nodes is down, or if the path between them has a problem.
+/// nodes is down or overloaded, or if the path between them has a problem.
 pub(super) fn is_to_blame(state: &State, reports: &HealthReports, task: &Task, by: &Node) -> bool {
     let Some(own) = task.occupied_node().and_then(|id| state.nodes.get(id)) else { return false };
     let reaches = |from: &Node, to: &Node| {
         let mut faulty = reports.get(&from.id).into_iter().flat_map(|health| &health.paths);
         from.status.state == NodeState::Ready
+            && reports.get(&from.id).is_none_or(|health| health.overload.is_none())
             && !faulty.any(|path| {
                 !path.uses_tls && Some(&path.public_key) == to.overlay.public_key.as_ref()
             })

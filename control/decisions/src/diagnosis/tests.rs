@@ -8,6 +8,7 @@ use shoal_model::{
 use std::time::Duration;
 
 mod outages;
+mod overload;
 mod services;
 
 /// A cluster with a running service, and the reports of its nodes.

@@ -145,6 +145,7 @@ impl Membership {
             hostname: &self.host.daemon.hostname,
             membership,
             session_error: &session_error,
+            managers_are_slow: false,
             disconnected_since: session.and_then(|it| it.disconnected_since).map(Timestamp::from),
             copies,
             manager_error: &self.manager_error(),

@@ -27,6 +27,7 @@ impl Diagnosis for MemorySwarm {
                     hostname: "alpha",
                     membership: OwnMembership::None,
                     session_error: "",
+                    managers_are_slow: false,
                     disconnected_since: None,
                     copies: Default::default(),
                     manager_error: "",

@@ -148,10 +148,16 @@ async fn check_overlay(options: &Options, manager: &dyn Api, new: &[Node]) -> Re
     let mut wait = Wait::new(options, manager.url());
     loop {
         let findings = parse_findings(wait.read(manager, "/shoal/status?probe=1").await?)?;
-        let blocked = findings.iter().filter(|finding| finding.fault == Fault::PortBlocked);
+        // An overloaded node cannot tell whether its port is open.
+        let faults = [Fault::PortBlocked, Fault::NodeOverloaded];
+        let blocked = findings.iter().filter(|finding| faults.contains(&finding.fault));
         let mut lines = blocked.map(|it| format!("{}: {}; {}", it.object, it.what, it.remedy));
         let is_new = |word: &str| new.iter().any(|node| node.name == word);
-        match lines.find(|line| line.split([' ', ',', ':', ';']).any(is_new)) {
+        // A finding about many nodes does not name them all.
+        let may_concern_new_node = |line: &String| {
+            line.starts_with("cluster:") || line.split([' ', ',', ':', ';']).any(is_new)
+        };
+        match lines.find(may_concern_new_node) {
             Some(line) => wait.retry(line).await?,
             None => return Ok(()),
         }

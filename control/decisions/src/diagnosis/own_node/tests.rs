@@ -6,6 +6,7 @@ fn own(membership: OwnMembership, session_error: &'static str) -> OwnNode<'stati
         hostname: "beta",
         membership,
         session_error,
+        managers_are_slow: false,
         disconnected_since: None,
         copies: OwnCopies::default(),
         manager_error: "",
@@ -99,4 +100,12 @@ fn a_worker_without_a_manager_says_since_when_and_which_copies_it_holds() {
         "no manager responds: refused; this node holds a standby copy of rows from \
          1970-01-01T00:00:05Z, the current copy of files"
     );
+}
+
+#[test]
+fn slow_managers_are_not_blamed_on_a_closed_port() {
+    let node = OwnNode { managers_are_slow: true, ..own(OwnMembership::Member, "timed out") };
+    let found = node_status(&node, Timestamp(9)).findings.remove(0);
+    assert!(found.what.contains("overloaded"), "{found:?}");
+    assert!(!found.remedy.contains("2377"), "{found:?}");
 }

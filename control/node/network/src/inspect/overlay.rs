@@ -74,7 +74,7 @@ pub fn overlay(
         public_key: now.public_key.clone(),
         mtu: now.mtu,
         peers,
-        error: String::new(),
+        ..Overlay::default()
     }
 }
 

@@ -75,6 +75,12 @@ entries! {
                 update --availability active NODE`.",
             guide: "operate/maintenance.md#reboot-or-drain-a-host",
         }
+        NodeOverloaded {
+            meaning: "A node lacks CPU time or bandwidth, so overlay packets are late. Its paths \
+                are diagnosed again when the overload ends.",
+            fix: "Find the load with `shoal stats --no-stream`, then limit or move it.",
+            guide: "operate/troubleshooting.md#requests-are-slow",
+        }
         VersionsDiffer {
             meaning: "The nodes run different versions or builds of Shoal.",
             fix: "Upgrade the remaining nodes one at a time, managers first. Use no new features \
