@@ -27,6 +27,8 @@ const NO_SESSION_TIMEOUT: Duration = Duration::from_secs(7);
 /// Longest duration of path probing: when long packets are lost and an earlier probing was in
 /// progress.
 const MAX_PROBING_TIME: Duration = Duration::from_secs(18);
+/// Added for each peer, because the engine measures them in turn.
+const PROBING_TIME_PER_PEER: Duration = Duration::from_millis(125);
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -173,7 +175,8 @@ impl NetClient {
     }
 
     /// Probes the paths to all peers, and returns the status with the results. Peers without a
-    /// session are waited for only some seconds, others for 18 s at most.
+    /// session are waited for only some seconds, others for 18 s and a second for every eight
+    /// peers. Peers that have no result by then are [pending](PeerReport::pending).
     #[boxed]
     pub async fn probe_paths(&mut self) -> Result<NetStatus, NetClientError> {
         let start = Instant::now();
@@ -186,7 +189,8 @@ impl NetClient {
             let status = self.status().await?;
             let waited = start.elapsed();
             let known = status.peers.iter().all(|peer| is_probed(peer, waited));
-            if waited > MAX_PROBING_TIME || known {
+            let limit = MAX_PROBING_TIME + PROBING_TIME_PER_PEER * status.peers.len() as u32;
+            if waited > limit || known {
                 return Ok(status);
             }
         }
@@ -244,6 +248,9 @@ impl NetClient {
 
 /// Whether the path to a peer was probed, or the peer does not answer.
 fn is_probed(peer: &PeerReport, waited: Duration) -> bool {
+    if peer.pending {
+        return false;
+    }
     let has_session = peer.last_handshake.is_some_and(|age| age < SESSION_LIFETIME.as_secs_f64());
     peer.measured.is_some_and(|age| age < waited.as_secs_f64())
         || !has_session && waited > NO_SESSION_TIMEOUT
@@ -283,6 +290,7 @@ mod tests {
         ] {
             let peer = peer(handshake, measured);
             assert_eq!([early, late].map(|waited| is_probed(&peer, waited)), expected, "{peer:?}");
+            assert!(!is_probed(&PeerReport { pending: true, ..peer }, late));
         }
     }
 }

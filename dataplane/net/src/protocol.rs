@@ -128,6 +128,15 @@ pub struct NetStatus {
     pub peers: Vec<PeerReport>,
     /// Packets the engine dropped, by reason.
     pub drops: BTreeMap<String, u64>,
+    /// Whether the engine has slowed down, because many replies or its own timers were late.
+    #[serde(default)]
+    pub overloaded: bool,
+    /// Handshakes, probes and other packets that the engine has sent on its own account.
+    #[serde(default)]
+    pub own_packets_sent: u64,
+    /// How often such a packet had to wait for the budget.
+    #[serde(default)]
+    pub own_packets_deferred: u64,
     /// Answered DNS queries.
     pub questions: u64,
     /// Of these, queries that the kernel answered in place of a name server.
@@ -181,6 +190,10 @@ pub struct PeerReport {
     /// Whether it is unresponsive: it was sent packets, and has sent nothing for half a second.
     #[serde(rename = "silent")]
     pub unresponsive: bool,
+    /// Whether it has not responded to repeated handshakes. This needs no traffic.
+    pub unanswered: bool,
+    /// Whether a requested measurement has not finished, so that the fields below are older.
+    pub pending: bool,
     /// Seconds since path probing to it began. All fields below are from that probing.
     pub measured: Option<f64>,
     /// Mean round-trip time in seconds.

@@ -1,7 +1,7 @@
 //! The engine: it owns the threads and sends them the set of peers.
 
 use crate::{
-    DropReason, EngineStatus, OverlayError, Peer, PrivateKey,
+    DropReason, EngineStatus, OverlayError, OwnTraffic, Peer, PrivateKey,
     address::source_to,
     detours::{Detours, stream::Streams},
     drops::Drops,
@@ -69,12 +69,20 @@ pub trait Engine: Send + Sync {
     fn is_running(&self) -> bool;
     /// Counters and states at this moment.
     fn status(&self) -> EngineStatus;
+    /// The state of the budget for the engine's own packets.
+    fn own_traffic(&self) -> OwnTraffic {
+        OwnTraffic::default()
+    }
     /// Public keys of the peers that are unresponsive at this moment, in order.
     fn unresponsive(&self) -> Vec<[u8; 32]>;
     /// Starts a measurement of the path to every peer, and begins a session with those that have
     /// none. The results are in the status after two seconds, or up to ten where long packets are
     /// lost.
     fn probe_paths(&self) -> Result<(), OverlayError>;
+    /// The same for at least the peers with these public keys.
+    fn probe_paths_to(&self, _keys: &[[u8; 32]]) -> Result<(), OverlayError> {
+        self.probe_paths()
+    }
     /// The node's secret for the labels of GSO packets ([`shoal_maps::Label`]); 0: the engine
     /// does not replace labels.
     fn label_key(&self) -> u64 {

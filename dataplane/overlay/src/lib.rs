@@ -68,7 +68,7 @@ pub use offload::Offload;
 pub use peers::{
     echo::OverlayAddresses,
     path::PathReport,
-    peer::{EngineStatus, Peer, PeerStatus},
+    peer::{EngineStatus, OwnTraffic, Peer, PeerStatus},
     validation::{MAX_ALLOWED_IPS, MAX_PEERS},
 };
 pub use shoal_paths::{Obstacle, PathKind, PathOptions, PathStatus};

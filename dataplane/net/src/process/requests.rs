@@ -120,6 +120,7 @@ impl Process {
     async fn status(&self) -> NetStatus {
         let state = self.state.lock().await;
         let engine = self.engine.status();
+        let own = self.engine.own_traffic();
         let queries = self.names.counts();
         let hostnames: HashMap<&str, &str> =
             state.table.peers.iter().map(|p| (&*p.public_key, &*p.hostname)).collect();
@@ -151,6 +152,8 @@ impl Process {
                 rx_bytes: peer.rx_bytes,
                 tx_bytes: peer.tx_bytes,
                 unresponsive: peer.unresponsive,
+                unanswered: peer.unanswered,
+                pending: peer.pending,
                 measured: measured.map(|age| age.as_secs_f64()),
                 round_trip: path.round_trip.map(|time| time.as_secs_f64()),
                 min_round_trip: path.min_round_trip.map(|time| time.as_secs_f64()),
@@ -169,6 +172,9 @@ impl Process {
             generation: state.table.generation,
             peers: peers.collect(),
             drops: engine.drops.into_iter().map(|(k, v)| (k.to_owned(), v)).collect(),
+            overloaded: own.is_overloaded,
+            own_packets_sent: own.sent,
+            own_packets_deferred: own.deferred,
             questions: queries.all,
             answered_in_kernel: queries.in_kernel,
             forwarded: queries.forwarded,

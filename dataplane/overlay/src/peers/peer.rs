@@ -72,6 +72,10 @@ pub struct PeerStatus {
     pub workers: usize,
     /// Whether it was sent a packet and has sent nothing authentic for half a second.
     pub unresponsive: bool,
+    /// Whether it has not responded to repeated handshakes. This needs no traffic.
+    pub unanswered: bool,
+    /// Whether the measurement that [`crate::Engine::probe_paths`] asked for has not finished.
+    pub pending: bool,
     /// The last measurement of the path to it, and the time since that started; only with
     /// [`Peer::overlay_addresses`].
     pub path: Option<(PathReport, Duration)>,
@@ -86,6 +90,17 @@ pub struct EngineStatus {
     pub drops: BTreeMap<&'static str, u64>,
 }
 
+/// The handshakes, probes and other packets that a node sends on its own account.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OwnTraffic {
+    /// Packets that were charged to the budget.
+    pub sent: u64,
+    /// How often a packet had to wait for the budget.
+    pub deferred: u64,
+    /// Whether the node has slowed down, because many replies or its own timers were late.
+    pub is_overloaded: bool,
+}
+
 /// The state of one peer at one worker. The worker writes it, the engine reads it.
 #[derive(Default)]
 pub(crate) struct PeerRecord {
@@ -95,6 +110,8 @@ pub(crate) struct PeerRecord {
     tx_packets: AtomicU64,
     handshakes: AtomicU64,
     unresponsive: AtomicBool,
+    unanswered: AtomicBool,
+    pending: AtomicBool,
     /// Rises when the endpoint, the source or the chosen path changes.
     endpoint_version: AtomicU64,
     /// The path MTU inside the tunnel, bytes; zero if it is not known.
@@ -272,6 +289,8 @@ impl PeerRecord {
             lane_packets: lane.sent.0,
             workers: usize::from(read(&self.handshakes) > 0),
             unresponsive: self.is_unresponsive(),
+            unanswered: self.unanswered.load(Ordering::Relaxed),
+            pending: self.pending.load(Ordering::Relaxed),
             path: latest.path.map(|(path, then)| (path, now.saturating_duration_since(then))),
         }
     }
