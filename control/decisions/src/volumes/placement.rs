@@ -180,7 +180,8 @@ impl<'a> Volumes<'a> {
     fn by_named_volumes(&self, task: &Task) -> Placement<'a> {
         let service = mounts_data(&task.spec).then(|| self.state.services.get(&task.service_id));
         let Some(service) = service.flatten() else { return Placement::Anywhere };
-        let (mut at, mut unclaimed) = (Vec::<(DataId, &Node)>::new(), Vec::new());
+        let mut located: Vec<(DataId, &Node)> = Vec::new();
+        let mut unclaimed = Vec::new();
         let mut lost: Vec<(String, DataId)> = Vec::new();
         for (name, volume) in mounts::of_slot(service, &task.spec, task.slot) {
             let home = self.home(service, task, &name, volume);
@@ -196,7 +197,7 @@ impl<'a> Volumes<'a> {
                 }
                 Some(Home::At(node))
                     if bugs::active(Bug::LeaveVolume) && node.status.state == NodeState::Down => {}
-                Some(Home::At(node)) => at.push((name, node)),
+                Some(Home::At(node)) => located.push((name, node)),
                 Some(Home::MissingOn(node)) => {
                     lost.push((
                         format!("was on {}, and is gone from there", node.hostname()),
@@ -220,11 +221,13 @@ impl<'a> Volumes<'a> {
             let back = self.after_loss(None, &names);
             return Placement::Waits(self.wait_for(what, &back, &names, &[]));
         }
-        let Some((first, node)) = at.first() else {
+        let Some((first, node)) = located.first() else {
             return self.first_placement(service, unclaimed);
         };
-        match at.iter().find(|(_, other)| other.id != node.id) {
-            None => Placement::On(vec![node], at.iter().map(|(name, _)| name.clone()).collect()),
+        match located.iter().find(|(_, other)| other.id != node.id) {
+            None => {
+                Placement::On(vec![node], located.iter().map(|(name, _)| name.clone()).collect())
+            }
             Some((second, other)) => {
                 let (one, two) = (node.hostname(), other.hostname());
                 let what = format!("volume {first} is on {one}, and volume {second} on {two}");
@@ -345,7 +348,8 @@ impl<'a> Volumes<'a> {
             let remedy = format!("{back}, or start empty with the service label {ANONYMOUS}=renew");
             return Wait { what, remedy };
         }
-        let (first, all) = (volumes.first().map_or("", DataId::as_str), volumes.join(" "));
+        let first = volumes.first().map_or("", DataId::as_str);
+        let all = volumes.join(" ");
         let copies = self.copies(first).iter().filter(|n| without.iter().all(|w| w.id != n.id));
         let copies: Vec<&str> = copies.map(|node| node.hostname()).collect();
         let older = match copies.is_empty() {
