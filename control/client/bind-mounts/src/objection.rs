@@ -1,4 +1,4 @@
-//! Why a deployment stops to protect data, and how the user can go on.
+//! Why a deployment stops to protect data, and how the user can continue.
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -35,7 +35,7 @@ pub struct Objection {
     pub remedies: Vec<Remedy>,
 }
 
-/// One way to go on.
+/// One way to continue.
 #[derive(Clone, Debug)]
 pub struct Remedy {
     /// What it achieves.
@@ -76,7 +76,7 @@ impl Remedy {
     }
 
     pub(crate) fn leave(data: &str) -> Remedy {
-        let intention = "To go on without that data, which is not deleted";
+        let intention = "To continue without that data, which is not deleted";
         Remedy::flag(intention, format!("--leave-data {}", quoted(data)))
     }
 }

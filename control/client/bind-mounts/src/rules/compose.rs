@@ -249,7 +249,7 @@ impl<'a> Guard<'a> {
         if is_deployed || stack.is_rollback || stack.adoption.is_some() {
             return None;
         }
-        let intention = "To stop the Compose project and go on with its data (as an admin)";
+        let intention = "To stop the Compose project and continue with its data (as an admin)";
         Some(Remedy::flag(intention, format!("--take-over={}", quoted(project))))
     }
 

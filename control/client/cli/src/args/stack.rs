@@ -110,7 +110,7 @@ pub struct StackDeploy {
     /// Query the registry to resolve image digest and supported platforms
     #[arg(long, value_enum, default_value_t = ResolveImage::Always)]
     pub resolve_image: ResolveImage,
-    /// Stop a Compose project and go on with its data; restart it if the stack fails (default: the project of these files)
+    /// Stop a Compose project and continue with its data; restart it if the stack fails (default: the project of these files)
     #[arg(long, value_name = "PROJECT", require_equals = true)]
     pub take_over: Option<Option<String>>,
     /// How the changes are made.

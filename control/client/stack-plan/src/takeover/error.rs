@@ -22,14 +22,14 @@ pub enum TakeoverError {
     Unfinished { project: String },
     #[error(
         "To keep the stack's data, run `docker compose -p {project} down` on {host}, and deploy \
-         without --take-over.\nTo go on with the project's data, run `shoal stack rm \
+         without --take-over.\nTo continue with the project's data, run `shoal stack rm \
          --detach=false {stack}`, and repeat this command.\nThe stack {stack} already runs, so it \
          cannot take over the Compose project {project}"
     )]
     StackExists { stack: String, project: String, host: String },
     #[error(
         "To keep the stack's data, remove the project's containers and its volume {volume} on \
-         {host}.\nTo go on with the project's data, run `shoal stack rm --detach=false {stack}`. The \
+         {host}.\nTo continue with the project's data, run `shoal stack rm --detach=false {stack}`. The \
          stack's copy is then set aside.\nThe project has written {volume} since the interrupted \
          takeover: choose, and repeat this command"
     )]
@@ -60,7 +60,7 @@ pub enum TakeoverError {
     )]
     VolumeExists { volume: String, former: String, host: String },
     #[error(
-        "the container {container} is not part of the project, and would go on writing {volume} \
+        "the container {container} is not part of the project, and would continue writing {volume} \
          after the stack has copied it. Stop it first"
     )]
     OtherWriter { container: String, volume: String },

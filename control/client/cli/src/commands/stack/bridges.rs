@@ -83,7 +83,7 @@ impl Bridges {
                     ))
                 }
                 Some(project) if own.is_some() && !users.is_empty() => Some(format!(
-                    "To stop the Compose project {project} and go on with its data: `{} --take-over={}`",
+                    "To stop the Compose project {project} and continue with its data: `{} --take-over={}`",
                     request.command,
                     shell_words::quote(project)
                 )),
