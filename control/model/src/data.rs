@@ -14,7 +14,9 @@ pub mod project_files;
 #[cfg(test)]
 mod tests;
 
-pub use anonymous::{AnonymousOwner, FORMER_OWNERS, FormerOwner, anonymous_name};
+pub use anonymous::{
+    AnonymousOwner, FORMER_OWNERS, FormerOwner, LAST_SLOTS, SlotNodes, anonymous_name,
+};
 pub use conversion::{CONVERSIONS, Conversion, ConversionStep, ConvertRequest, Converted};
 
 use crate::{

@@ -4,7 +4,7 @@ use crate::{
     constraints::Constraint,
     liveness::has_lost,
     stale_nodes::StaleNodes,
-    volumes::{ClaimEdits, moves},
+    volumes::{ClaimEdits, anonymous, moves},
 };
 use shoal_model::{
     Availability, Change, MadeBy, Meta, Node, Object, ObjectKind, Service, State, Task, TaskState,
@@ -331,6 +331,11 @@ impl<'a> Plan<'a> {
 
     pub(super) fn is_settled(&self, service: &str) -> bool {
         !self.unsettled.contains(service)
+    }
+
+    /// Lets later tasks find the anonymous volumes of a service that is scaled to zero.
+    pub(super) fn record_slots(&mut self, service: &Service) {
+        self.changes.extend(anonymous::record_slots(self.state, service));
     }
 
     pub(super) fn put_service(&mut self, service: Service) {

@@ -7,7 +7,7 @@ use super::{
     slots::Slots,
     updater,
 };
-use crate::volumes::claimed_node;
+use crate::volumes::{anonymous, claimed_node};
 use shoal_model::{
     NodeState, Service, State, Task, TaskState,
     bugs::{self, Bug},
@@ -17,6 +17,9 @@ use std::collections::BTreeMap;
 pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas: u64) {
     let mut slots = slots::of(plan, service);
     let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
+    if replicas == 0 {
+        plan.record_slots(service);
+    }
     for slot_id in surplus(plan.state, service, &slots, replicas) {
         for task in slots.remove(&slot_id).into_iter().flatten() {
             plan.remove(task, "its service was scaled down");
@@ -29,8 +32,15 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas:
     updater::update(plan, service, &slots, outdated);
     reaper::reap(plan, service, &slots);
     let missing = replicas.saturating_sub(slots.len()).min(plan.remaining());
+    if missing == 0 {
+        return;
+    }
+    // These slots have the current anonymous volumes.
+    let former = anonymous::last_slots(plan.state, service);
+    let others = (1..).filter(|slot| !former.contains_key(slot));
+    let all = former.keys().copied().chain(others).map(SlotId::Slot);
     let twice = |slot_id: &SlotId<'_>| bugs::active(Bug::DoubleSlot) && *slot_id == SlotId::Slot(1);
-    let free = (1..).map(SlotId::Slot).filter(|p| !slots.contains_key(p) || twice(p));
+    let free = all.filter(|slot_id| !slots.contains_key(slot_id) || twice(slot_id));
     for slot_id in free.take(missing) {
         plan.fill(service, slot_id);
     }

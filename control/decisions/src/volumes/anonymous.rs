@@ -5,11 +5,12 @@
 use crate::filters::Filters;
 use shoal_labels::ANONYMOUS_OF;
 use shoal_model::{
-    Availability, Change, Node, NodeState, Service, State, Task,
-    data::{AnonymousOwner, DataId, FORMER_OWNERS, FormerOwner},
+    Availability, Change, Mode, Node, NodeState, Service, State, Task, TaskState,
+    data::{AnonymousOwner, DataId, FORMER_OWNERS, FormerOwner, LAST_SLOTS, NodeId, SlotNodes},
     docker::ServiceSpec,
     stack_in,
 };
+use std::collections::BTreeSet;
 
 pub(crate) fn are_kept(service: &Service) -> bool {
     AnonymousOwner::kept_by(service).is_some()
@@ -39,15 +40,59 @@ pub(crate) fn before_removal(state: &State, service: &Service) -> Vec<Change> {
         removed: state.version,
     };
     // This fails only in data format 6. Then only an admin can pass the volumes on.
-    FORMER_OWNERS.put(state, owner.as_str(), &former).unwrap_or_default()
+    let mut changes = FORMER_OWNERS.put(state, owner.as_str(), &former).unwrap_or_default();
+    changes.extend(record_slots(state, service));
+    changes
+}
+
+/// Call this before a service loses all its tasks. Scaling down and moving leave outdated volumes in
+/// other slots and on other nodes, and only the tasks show which ones are current.
+pub(crate) fn record_slots(state: &State, service: &Service) -> Vec<Change> {
+    let Some(owner) = AnonymousOwner::kept_by(service) else { return Vec::new() };
+    let tasks = state.tasks_of_service(&service.id);
+    let kept = tasks.filter(|task| task.desired != TaskState::Remove);
+    let numbers = BTreeSet::from_iter(kept.map(|task| task.slot));
+    if numbers.is_empty() || !matches!(service.mode(), Mode::Replicated { .. }) {
+        return Vec::new();
+    }
+    let with_node = |slot: u64| Some((slot, NodeId(holder(state, service, slot)?.id.clone())));
+    let slots = SlotNodes::from_iter(numbers.into_iter().filter_map(with_node));
+    let has_one_copy = |slot: &u64| {
+        let prefix = owner.slot_prefix(*slot);
+        state.nodes.values().filter(|node| has_prefix(node, &prefix)).count() <= 1
+    };
+    if slots.keys().copied().eq(1..=slots.len() as u64) && slots.keys().all(has_one_copy) {
+        return LAST_SLOTS.remove(state, owner.as_str());
+    }
+    tracing::debug!(%owner, ?slots, "recording which anonymous volumes are current");
+    LAST_SLOTS.put(state, owner.as_str(), &slots).unwrap_or_else(|error| {
+        tracing::warn!(%owner, %error, "cannot record which anonymous volumes are current");
+        Vec::new()
+    })
+}
+
+/// What [`record_slots`] has stored for this service or its predecessor.
+pub(crate) fn last_slots(state: &State, service: &Service) -> SlotNodes {
+    let Some(owner) = AnonymousOwner::kept_by(service) else { return SlotNodes::new() };
+    match LAST_SLOTS.get(state, owner.as_str()) {
+        Ok(Some(slots)) => slots,
+        Ok(None) => SlotNodes::new(),
+        Err(error) => {
+            tracing::warn!(%owner, %error, "cannot tell which anonymous volumes are current");
+            SlotNodes::new()
+        }
+    }
 }
 
 /// Removes the records of owners whose volumes are gone.
 pub(crate) fn forget_owners(state: &State) -> Vec<Change> {
-    let keys = FORMER_OWNERS.all(state).into_iter().map(|(key, _)| key);
+    let records = FORMER_OWNERS.all(state).into_iter().chain(LAST_SLOTS.all(state));
+    let keys = BTreeSet::from_iter(records.map(|(key, _)| key)).into_iter();
     let gone =
         keys.filter(|key| !AnonymousOwner::parse(key).is_some_and(|owner| exist(state, &owner)));
-    gone.flat_map(|key| FORMER_OWNERS.remove(state, key)).collect()
+    gone.flat_map(|key| [FORMER_OWNERS.remove(state, key), LAST_SLOTS.remove(state, key)])
+        .flatten()
+        .collect()
 }
 
 /// Why a service cannot take over another one's anonymous volumes.
@@ -128,6 +173,7 @@ pub(super) fn home<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
 /// A node that has lost them counts too, because the task would start empty anywhere else.
 pub(crate) fn holder<'a>(state: &'a State, service: &Service, slot: u64) -> Option<&'a Node> {
     let prefix = AnonymousOwner::of(service).slot_prefix(slot);
+    let recorded = last_slots(state, service).remove(&slot);
     let last_use = |node: &&Node| {
         let on_node = state.tasks_of_node(&node.id);
         let of_slot = on_node.filter(|it| it.service_id == service.id && it.slot == slot);
@@ -135,6 +181,7 @@ pub(crate) fn holder<'a>(state: &'a State, service: &Service, slot: u64) -> Opti
             of_slot.map(|earlier| earlier.meta.created).max(),
             node.status.state != NodeState::Down,
             has_prefix(node, &prefix),
+            recorded.as_ref().is_some_and(|id| id.0 == node.id),
         )
     };
     state

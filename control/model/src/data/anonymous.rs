@@ -1,10 +1,10 @@
 //! Kept anonymous volumes are named after an owner, which can pass from one service to another.
-use super::DataId;
-use crate::{RecordKind, Service};
+use super::{DataId, NodeId};
+use crate::{RecordError, RecordKind, Service, State, TaskState};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, word};
-use std::{fmt, path::Path};
+use std::{collections::BTreeMap, fmt, path::Path};
 
 const PREFIX: &str = "anonymous.";
 const ALL: &str = "all";
@@ -12,6 +12,13 @@ const MAX_OWNER_LENGTH: usize = 64;
 
 /// The last removed service of each owner, by the owner, while a node has one of its volumes.
 pub const FORMER_OWNERS: RecordKind<FormerOwner> = RecordKind::new("anonymous-owners");
+
+/// The slots that each owner had when its service was last removed or scaled to zero. An owner has
+/// no record if new tasks find its current volumes anyway.
+pub const LAST_SLOTS: RecordKind<SlotNodes> = RecordKind::new("anonymous-slots");
+
+/// Slot numbers, each with the node that has its current anonymous volumes.
+pub type SlotNodes = BTreeMap<u64, NodeId>;
 
 /// A removed service that has left anonymous volumes behind.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -73,6 +80,17 @@ impl AnonymousOwner {
     /// A slot's volume at this path in the container.
     pub fn volume(&self, slot: u64, target: &str) -> DataId {
         DataId::Anonymous(anonymous_name(&self.slot_prefix(slot), Path::new(target)))
+    }
+
+    /// The slot whose volumes a single replica has, or will get. `service` has them now.
+    pub fn first_slot(&self, state: &State, service: Option<&Service>) -> Result<u64, RecordError> {
+        let tasks = service.into_iter().flat_map(|service| state.tasks_of_service(&service.id));
+        let kept = tasks.filter(|task| task.desired != TaskState::Remove);
+        if let Some(slot) = kept.map(|task| task.slot).min() {
+            return Ok(slot);
+        }
+        let recorded = LAST_SLOTS.get(state, self.as_str())?;
+        Ok(recorded.and_then(|slots| slots.into_keys().next()).unwrap_or(1))
     }
 
     /// The start of the names of its volumes.

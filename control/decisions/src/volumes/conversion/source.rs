@@ -86,8 +86,7 @@ pub(super) fn anonymous_target(
         return Err(ConvertError::Spread(service.name().to_owned()));
     }
     // Another slot's volume is an old one.
-    let newest = crate::protection::newest_task(state, service);
-    let slot = newest.map_or(1, |task| task.slot);
+    let slot = owner.first_slot(state, Some(service))?;
     let containers = state.tasks_of_service(&service.id).flat_map(|task| &task.status.container);
     let reported = containers.flat_map(|container| &container.anonymous_volumes);
     let declared =

@@ -88,3 +88,38 @@ fn it_waits_for_the_stopping_task_of_its_predecessor_on_data_that_it_does_not_ow
     }
     assert!(!leaver.precedes(&[DataId::parse("/srv/other")], true));
 }
+
+#[test]
+fn a_single_replica_returns_to_the_slot_and_node_of_its_current_anonymous_volumes() {
+    for is_renamed in [false, true] {
+        let mut world = cluster();
+        world.apply(vec![world.state.migration(shoal_model::DataFormat::V7)]);
+        world.service("db", 2, &[], |spec| as_deployed(spec, &volume("")));
+        run(&mut world);
+        let first = world.running("db").into_iter().find(|task| task.slot == 1).unwrap().id.clone();
+        world.end(&first, TaskState::Failed);
+        world.scale("db", 1);
+        run(&mut world);
+        assert_eq!(world.running("db")[0].slot, 2);
+        let home = nodes(&world, "db");
+        for node in NODES {
+            set_volume(&mut world, node, KEPT, true);
+            set_volume(&mut world, node, "anonymous.svc-db.2.a", true);
+        }
+        let name = if is_renamed { "pg" } else { "db" };
+        if is_renamed {
+            world.remove_protected("db");
+            world.service(name, 1, &[], |spec| {
+                as_deployed(spec, &volume(""));
+                label(spec, ANONYMOUS_OF, "svc-db");
+            });
+        } else {
+            world.scale(name, 0);
+            run(&mut world);
+            world.scale(name, 1);
+        }
+        run(&mut world);
+        assert_eq!(world.running(name)[0].slot, 2, "{name}");
+        assert_eq!(nodes(&world, name), home, "{name}");
+    }
+}
