@@ -12,7 +12,7 @@ pub use call::{
 };
 pub use content::{Condition, MountRecord, Prerequisite, RevisionContent, RevisionService};
 pub use running::{running_content, running_stacks, services_of};
-pub use stored::{CONTENTS, GRANTS, HISTORIES, Parts, RECORD_KINDS, USES, Uses};
+pub use stored::{CONTENTS, GRANTS, HISTORIES, Parts, RECORD_KINDS, USES, Uses, of_project};
 pub use stored::{all_histories, forget_all, history, retained_images, uses};
 
 use crate::{DependencyKind, Timestamp, access::Permit};
@@ -148,6 +148,10 @@ pub struct History {
     pub secrets: BTreeSet<String>,
     /// Names of the configs that they use.
     pub configs: BTreeSet<String>,
+    /// The project's other stacks that ran while this one was deployed, such as production beside
+    /// staging. They are not its former names. Responses omit them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub companions: BTreeSet<String>,
 }
 
 impl History {

@@ -82,7 +82,7 @@ impl Leader {
         let response = manager.store().read(|state| match call.action {
             LeaseAction::Acquire(_) => acquisition(state, call).map(|result| json!(result)),
             LeaseAction::Begin { .. } => revisions::list(state, &call.stack)
-                .map(|history| json!(revisions::without_permits(history))),
+                .map(|history| json!(revisions::for_clients(history))),
             LeaseAction::Renew | LeaseAction::Finish(_) => Ok(json!({})),
         });
         Ok(response?.to_string())

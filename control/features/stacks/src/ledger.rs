@@ -173,7 +173,7 @@ pub(crate) fn acquisition(state: &State, call: &StackCall) -> Result<Acquisition
     if lease.id != call.lease {
         return Ok(Acquisition::Held { author: lease.author, since: lease.since });
     }
-    let history = revisions::without_permits(revisions::list(state, &call.stack)?);
+    let history = revisions::for_clients(revisions::list(state, &call.stack)?);
     Ok(Acquisition::Granted { id: lease.id, history })
 }
 

@@ -76,6 +76,7 @@ pub(crate) fn list(state: &State, stack: &str) -> Result<History, HistoryError> 
         secrets: revision.content.secrets.clone(),
         configs: revision.content.configs.clone(),
         revisions: vec![revision.with_content(outline)],
+        companions: BTreeSet::new(),
     })
 }
 
@@ -123,7 +124,7 @@ pub(crate) fn append(
     changes.extend(USES.put(state, stack, revision.number, encoded.uses.bytes())?);
     history.secrets.extend(encoded.secrets.iter().cloned());
     history.configs.extend(encoded.configs.iter().cloned());
-    history.revisions.push(revision.with_content(outline));
+    history.push(state, stack, revision.with_content(outline));
     changes.extend(HISTORIES.put(state, stack, &history)?);
     Ok(changes)
 }
@@ -143,9 +144,10 @@ pub(crate) fn edit(
 }
 
 /// The history as clients get it.
-pub(crate) fn without_permits(mut history: History) -> History {
+pub(crate) fn for_clients(mut history: History) -> History {
     for revision in &mut history.revisions {
         revision.content.permit = None;
     }
+    history.companions.clear();
     history
 }

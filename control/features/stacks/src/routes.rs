@@ -43,7 +43,7 @@ async fn list(ctx: Ctx, Path(stack): Path<String>) -> Answer {
     ctx.swarm.catch_up().await?;
     let history = ctx.read(|state| revisions::list(state, &stack))??;
     let grants = ctx.read(|state| GRANTS.get(state, &stack))?.map_err(HistoryError::from)?;
-    let mut response = json!(revisions::without_permits(history));
+    let mut response = json!(revisions::for_clients(history));
     response["Grants"] = json!(grants.unwrap_or_default());
     Ok(ok(response))
 }

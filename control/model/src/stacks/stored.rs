@@ -1,5 +1,7 @@
 //! The records of the stacks' histories, and their readers.
-use super::{History, MountRecord, Revision, RevisionContent, RevisionNumber, running_stacks};
+use super::{
+    History, MountRecord, Outline, Revision, RevisionContent, RevisionNumber, running_stacks,
+};
 use crate::{
     Change, MAX_RECORD_SIZE, ObjectKind, RecordError, RecordKind, State,
     binds::{FilesImage, mounts_of},
@@ -65,6 +67,8 @@ pub struct Uses {
     pub mounts: Vec<MountRecord>,
     /// Names and ids of the images that no registry can supply again, including project files.
     pub images: BTreeSet<String>,
+    /// Each service's image without its digest, by the service's full name. It survives renames.
+    pub programs: BTreeMap<String, String>,
     /// Names of the secrets' versions.
     pub secrets: BTreeSet<String>,
     /// Names of the configs' versions.
@@ -75,7 +79,10 @@ impl Uses {
     /// What this content refers to.
     pub fn of(content: &RevisionContent) -> Uses {
         let mut images = BTreeSet::new();
+        let mut programs = BTreeMap::new();
         for service in &content.services {
+            let program = service.image().and_then(|image| image.split('@').next());
+            programs.extend(service.spec.name.clone().zip(program.map(str::to_owned)));
             images.extend(service.image().filter(|name| !name.contains('@')).map(str::to_owned));
             images.extend(service.image_id.clone());
             let mounts = service.spec.task_template.iter().flat_map(mounts_of);
@@ -86,6 +93,7 @@ impl Uses {
         Uses {
             mounts: content.mounts.clone(),
             images,
+            programs,
             secrets: content.secrets.clone(),
             configs: content.configs.clone(),
         }
@@ -106,7 +114,30 @@ pub fn history(state: &State, stack: &str) -> Result<Vec<Revision<Uses>>, Record
         .collect()
 }
 
-/// The same for all stacks, including removed ones.
+/// The stacks that were last deployed from a project with this name, including removed ones.
+pub fn of_project<'a>(state: &'a State, project: &str) -> BTreeMap<&'a str, History> {
+    let all = HISTORIES.entries(state).into_iter();
+    all.filter(|(_, history)| history.project() == Some(project)).collect()
+}
+
+impl History {
+    fn project(&self) -> Option<&str> {
+        let mut projects = self.revisions.iter().map(|revision| revision.origin.project.as_str());
+        projects.rfind(|project| !project.is_empty())
+    }
+
+    /// Adds the newest revision of `stack`, and notes which stacks of its project run beside it.
+    pub fn push(&mut self, state: &State, stack: &str, revision: Revision<Outline>) {
+        let running = running_stacks(state);
+        let others = of_project(state, &revision.origin.project).into_keys();
+        let beside = others.filter(|other| *other != stack && running.contains(other));
+        self.companions.extend(beside.map(str::to_owned));
+        self.companions.retain(|other| HISTORIES.bytes(state, other).is_some());
+        self.revisions.push(revision);
+    }
+}
+
+/// The same as [`history`] for all stacks, including removed ones.
 pub fn all_histories(state: &State) -> Result<BTreeMap<String, Vec<Revision<Uses>>>, RecordError> {
     let stacks = HISTORIES.all(state).into_iter();
     stacks.map(|(stack, _)| Ok((stack.to_owned(), history(state, stack)?))).collect()
