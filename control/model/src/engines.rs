@@ -24,6 +24,10 @@ pub struct EngineReport {
     pub containers: Vec<Container>,
     /// Docker's local volumes, and the volumes that Compose or a container has under Shoal.
     pub volumes: Vec<EngineVolume>,
+    /// The names of Docker's images, with their tags.
+    pub images: BTreeSet<String>,
+    /// The Compose projects that have left a network in either engine, or a built image in Shoal.
+    pub projects: BTreeSet<String>,
     /// The takeovers that have begun on this node, and were not undone.
     pub takeovers: Vec<TakeoverMark>,
 }

@@ -1,10 +1,10 @@
 //! Docker's containers and volumes, from the files in its data root.
-use crate::{Docker, ReadError, compose, installation::read_json, is_empty};
+use crate::{Docker, PROJECT_LABEL, ReadError, compose, installation::read_json, is_empty};
 use serde::Deserialize;
 use shoal_common::clean_path;
 use shoal_model::engines::{Container, ContainerMount, Engine, EngineVolume, VolumeDevice};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
 };
@@ -61,6 +61,14 @@ struct RestartPolicy {
     name: String,
 }
 
+/// A storage driver's `repositories.json`.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ImageNames {
+    /// Image ids by repository and full name.
+    repositories: BTreeMap<String, BTreeMap<String, String>>,
+}
+
 impl Docker {
     /// The directory with a local volume's files. The caller checks the name.
     pub fn content(&self, volume: &str) -> PathBuf {
@@ -78,6 +86,34 @@ impl Docker {
             let device = self.device(&name)?.map(without_secrets);
             let is_empty = device.is_none() && is_empty(&self.content(&name));
             volumes.push(EngineVolume { engine: Engine::Docker, name, is_empty, device });
+        }
+        Ok(())
+    }
+
+    /// Finds none if Docker keeps its images in containerd's store.
+    pub(crate) fn add_images(&self, images: &mut BTreeSet<String>) -> Result<(), ReadError> {
+        let stores = self.data_root.join("image");
+        for driver in directories(&stores)? {
+            let file = read_json::<ImageNames>(&stores.join(driver).join("repositories.json"))?;
+            let repositories = file.into_iter().flat_map(|file| file.repositories.into_values());
+            let names = repositories.flat_map(BTreeMap::into_keys);
+            images.extend(names.filter(|name| !name.contains('@')));
+        }
+        Ok(())
+    }
+
+    /// The network database holds JSON. A search of its bytes also finds the networks that
+    /// `compose down` has removed, until Docker reuses their pages.
+    pub(crate) fn add_projects(&self, projects: &mut BTreeSet<String>) -> Result<(), ReadError> {
+        let path = self.data_root.join("network/files/local-kv.db");
+        let bytes = match fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) => return Err(ReadError::new(&path, error)),
+        };
+        let key = format!(r#""{PROJECT_LABEL}":""#);
+        for rest in String::from_utf8_lossy(&bytes).split(key.as_str()).skip(1) {
+            projects.extend(rest.split_once('"').map(|(name, _)| name.to_owned()));
         }
         Ok(())
     }

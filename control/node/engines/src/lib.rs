@@ -36,7 +36,9 @@ fn docker_report(root: &Path) -> EngineReport {
     let state = docker.and_then(|docker| {
         docker
             .add_volumes(&mut report.volumes)
-            .and(docker.add_containers(&mut report.containers))?;
+            .and(docker.add_containers(&mut report.containers))
+            .and(docker.add_images(&mut report.images))
+            .and(docker.add_projects(&mut report.projects))?;
         Ok(if docker.socket.is_some() { DockerState::Running } else { DockerState::Stopped })
     });
     report.docker = state.unwrap_or_else(|error| DockerState::Unreadable(error.to_string()));

@@ -104,3 +104,15 @@ fn only_another_instance_on_the_same_data_is_a_second_writer() {
     assert!(!rivals("restic:1", "/srv/shop/data", "/source"));
     assert!(!rivals("postgres:15", "/srv/blog/data", "/data"));
 }
+
+#[test]
+fn a_project_that_is_down_has_left_images_and_networks() {
+    let host = Host::with_docker("var/lib/docker");
+    let names = json!({ "Repositories": { "db": { "db:15": "1", "db@sha256:2": "1" } } });
+    host.write("var/lib/docker/image/overlay2/repositories.json", &names.to_string());
+    let network = json!({ "labels": { "com.docker.compose.project": "blog" } });
+    host.write("var/lib/docker/network/files/local-kv.db", &format!("\0\0{network}\0"));
+    let report = host.report();
+    assert_eq!(Vec::from_iter(report.images), ["db:15"]);
+    assert_eq!(Vec::from_iter(report.projects), ["blog"]);
+}

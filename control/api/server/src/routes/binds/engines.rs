@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 use shoal_bind_mounts::NodeId;
 use shoal_common::spawn_blocking;
+use shoal_engines::PROJECT_LABEL;
 use shoal_model::{
     Node,
     engines::{Container, DockerState, EngineReport},
@@ -28,7 +29,16 @@ pub(super) async fn of_this_node(ctx: &ApiContext) -> Result<EngineReport, ApiEr
     let ctx = ctx.clone();
     spawn_blocking(move || {
         let takeovers = Journal::all(&ctx)?.iter().map(Journal::mark).collect();
-        Ok(EngineReport { takeovers, ..shoal_engines::report(&ctx.runtime) })
+        let mut report = EngineReport { takeovers, ..shoal_engines::report(&ctx.runtime) };
+        for network in ctx.containers.networks() {
+            report.projects.extend(network.labels.get(PROJECT_LABEL).cloned());
+        }
+        // A pulled image has the label of the machine that built it.
+        for image in ctx.images.list()?.iter().filter(|image| image.repo_digests.is_empty()) {
+            let project = image.config_json["config"]["Labels"][PROJECT_LABEL].as_str();
+            report.projects.extend(project.map(str::to_owned));
+        }
+        Ok(report)
     })
     .await?
 }
@@ -51,6 +61,10 @@ pub(super) async fn collect(cluster: &Cluster, nodes: &[Node]) -> BTreeMap<NodeI
 pub(super) fn restrict(report: &mut EngineReport, may_see: impl Fn(&str) -> bool) {
     let is_own = |project: &str| may_see(&format!("{project}_data"));
     report.takeovers.retain(|mark| is_own(&mark.stack));
+    report.projects.retain(|project| is_own(project));
+    report
+        .images
+        .retain(|name| name.match_indices(['-', '_']).any(|(end, _)| is_own(&name[..end])));
     report.volumes.retain(|volume| may_see(&volume.name));
     if let DockerState::Unreadable(reason) = &mut report.docker {
         "an admin's dry run shows the reason".clone_into(reason);
@@ -88,6 +102,8 @@ mod tests {
         let mut report: EngineReport = serde_json::from_value(json!({
             "Docker": { "Unreadable": "/bank" },
             "Volumes": [{ "Name": "bank_rows" }, { "Name": "shop_rows" }],
+            "Images": ["bank-web:latest", "shop-web:latest"],
+            "Projects": ["bank"],
             "Takeovers": [{ "Project": "bank", "Stack": "bank" }],
             "Containers": [
                 { "Name": "bank-1", "Mounts": [mount("/srv/bank")] },
@@ -101,5 +117,6 @@ mod tests {
         assert!(report.containers[0].writes(&DataId::parse("/srv/shop")));
         assert_eq!(report.containers[1].name, "shop-db-1");
         assert_eq!(report.volumes.len(), 1);
+        assert_eq!(report.images.len(), 1);
     }
 }
