@@ -35,6 +35,12 @@ volumes: { files: , keys: }";
     sh(manager, "shoal service exec s_vpn sh -c 'echo options ndots:3 >>/etc/resolv.conf'");
     sh(manager, "shoal service exec s_client grep ndots:3 /etc/resolv.conf");
 
+    let count = || sh(manager, "shoal service ps -q s_client").lines().count();
+    let before = count();
+    sh(manager, &deploy("", &services.replace("WEB", "WEB, environment: [RELEASE=2]")));
+    serves();
+    assert_eq!(count(), before + 1, "one release starts the client once");
+
     sh(manager, "shoal service scale -d s_vpn=0");
     sh_until(manager, "shoal service explain s_client", "waits for a running task of s_vpn");
     sh(manager, "shoal service scale -d s_vpn=1");

@@ -3,7 +3,9 @@ use crate::{
     testing::{World, volume},
 };
 use serde_json::json;
-use shoal_model::{Availability, MoveRequest, NodeDescription, TaskState, UpdateState, docker};
+use shoal_model::{
+    Availability, MoveRequest, NodeDescription, Object, Task, TaskState, UpdateState, docker,
+};
 
 fn describe(world: &mut World, node: &str, edit: impl FnOnce(&mut NodeDescription)) {
     world.set_node(node, |node| edit(node.description.as_mut().unwrap()));
@@ -155,6 +157,77 @@ fn a_client_that_loses_its_network_is_replaced_and_fails_no_update() {
     world.pass(60_000);
     assert_eq!(nodes(&mut world, "vpn client"), "n1 n1");
     assert_eq!(world.of("client").update_status.as_ref().unwrap().state, UpdateState::Completed);
+}
+
+/// Updates both services. The client's successor is prepared, while the owner's has only a node.
+fn update_both(config: &serde_json::Value, edit_owner: fn(&mut docker::ServiceSpec)) -> World {
+    let mut world = cluster();
+    for name in ["vpn", "client"] {
+        member(&mut world, name, |spec| {
+            spec.update_config = serde_json::from_value(config.clone()).unwrap();
+        });
+    }
+    world.run();
+    world.pass(60_000);
+    world.set_service("vpn", |service| edit_owner(&mut service.spec));
+    world.update("vpn");
+    world.update("client");
+    world.settle();
+    let mut task = successor(&world, "client");
+    task.status.state = TaskState::Ready;
+    world.put(Object::Task(task.into()));
+    world.settle();
+    world
+}
+
+fn successor(world: &World, name: &str) -> Task {
+    let version = world.of(name).spec_version;
+    let new =
+        Vec::from_iter(world.tasks(name).into_iter().filter(|task| task.spec_version == version));
+    assert_eq!(new.len(), 1, "{new:?}");
+    new[0].clone()
+}
+
+#[test]
+fn an_updated_client_does_not_start_in_a_network_that_is_about_to_be_replaced() {
+    for order in ["stop-first", "start-first"] {
+        let mut world = update_both(&json!({ "Order": order }), |_| {});
+        world.pass(600_000);
+        world.settle();
+        assert_eq!(world.running("client").len(), 1, "{order}");
+        assert_eq!(successor(&world, "client").desired, TaskState::Ready, "{order}");
+        world.run();
+        assert_eq!(world.running("client"), [&successor(&world, "client")], "{order}");
+    }
+}
+
+#[test]
+fn a_client_that_ends_with_the_old_owner_is_followed_by_its_prepared_successor() {
+    let mut world = update_both(&json!({ "Order": "start-first" }), |_| {});
+    let old = world.running("client")[0].id.clone();
+    world.end(&old, TaskState::Shutdown);
+    world.settle();
+    assert_eq!(successor(&world, "client").desired, TaskState::Running);
+}
+
+#[test]
+fn a_client_does_not_wait_for_an_owner_whose_update_fails() {
+    for action in ["pause", "continue", "rollback"] {
+        let mut world = update_both(&json!({ "FailureAction": action }), |_| {});
+        world.end(&successor(&world, "vpn").id, TaskState::Rejected);
+        world.settle();
+        assert!(world.running("client").is_empty(), "{action}");
+    }
+}
+
+#[test]
+fn a_client_does_not_wait_for_an_owner_that_finds_no_room() {
+    let world = update_both(&json!({}), |spec| {
+        let resources = json!({ "Reservations": { "MemoryBytes": 1_i64 << 50 } });
+        spec.task_template.as_mut().unwrap().resources = serde_json::from_value(resources).unwrap();
+    });
+    assert_eq!(successor(&world, "vpn").status.state, TaskState::Pending);
+    assert!(world.running("client").is_empty());
 }
 
 /// Changes the placement in a way that keeps the task, and with it the earlier constraints.

@@ -8,6 +8,7 @@
 //! policy applies to it, and the old task is not affected.
 use super::{
     plan::Plan,
+    shared_network::awaits_owner,
     slots::{Slots, live},
     updater::Settings,
 };
@@ -82,6 +83,9 @@ pub(super) fn stop_predecessors(plan: &mut Plan<'_>, service: &Service, slots: &
         }
         let Some(old) = state.predecessor(task) else { continue };
         if plan.is_touched(task) || is_updating && plan.holds_update(service, old).is_some() {
+            continue;
+        }
+        if awaits_owner(plan, service, old) {
             continue;
         }
         if lacks_address_of(state, task, old) && plan.is_due(task.not_before) {

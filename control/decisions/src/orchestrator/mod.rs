@@ -24,6 +24,7 @@ mod restart;
 mod revision;
 pub(crate) mod room;
 mod scheduled;
+mod shared_network;
 mod slots;
 mod stacks;
 mod updater;

@@ -18,7 +18,7 @@ use super::{
     plan::{NewTask, Plan, SlotId},
     probation,
     reconcile_slot::{Outdated, waiting_task},
-    revision, room,
+    revision, room, shared_network,
     slots::{Slots, live},
 };
 use crate::{port_swaps, spec::nanos, stale_nodes::with_reason};
@@ -338,11 +338,13 @@ fn replace<'a>(
     slot: &[&'a Task],
 ) {
     let new = waiting_task(outdated.slot_id, plan.now, MadeBy::Update);
-    let has_data = |task: &Task| crate::volumes::has_data(plan.state, service, task);
+    let state = plan.state;
+    let has_data = |task: &Task| crate::volumes::has_data(state, service, task);
     // A lone task with data may be migrating them. To stop it helps only if the old release then comes back.
     let is_spared =
         settings.action != Action::Rollback && service.is_single() && live(slot).any(has_data);
     let new = new.succeeding(live(slot), !is_spared);
+    let awaits_owner = running(slot).any(|old| shared_network::awaits_owner(plan, service, old));
     tracing::debug!(
         task = live(slot).next().map(|task| task.id.as_str()),
         service = service.name(),
@@ -350,12 +352,17 @@ fn replace<'a>(
             "stop-first"
         } else if live(slot).any(has_data) {
             "stop-first, because both tasks would write to one volume"
+        } else if awaits_owner {
+            "stop-first, because the old task ends with the owner of its network"
         } else {
             "start-first"
         },
         "replacing an outdated task"
     );
-    if settings.start_first && !live(slot).any(|old| handover::stops_first(plan, service, old)) {
+    if settings.start_first
+        && !awaits_owner
+        && !live(slot).any(|old| handover::stops_first(plan, service, old))
+    {
         // Tasks that do not run yet can stop at once.
         live(slot)
             .filter(|t| t.status.state < TaskState::Running)

@@ -1,5 +1,5 @@
 //! Queue of the nodes and services to reconcile, with their due times.
-use super::{rebalance, room, slots};
+use super::{rebalance, room, shared_network, slots};
 use crate::{port_swaps, stale_nodes::update_waits, volumes::is_missing};
 use shoal_model::{
     Mode, ObjectKind, PlacementGroup, Service, State, Task, Timestamp,
@@ -36,7 +36,7 @@ impl Subject {
 /// either of them nodes that miss a claimed volume; after a removal all nodes with claims
 /// a network      nothing
 /// the cluster    everything
-/// any of them    the services that are rebalanced, and those whose update waits for a daemon or for room
+/// any of them    the services that are rebalanced, and those whose update waits for something else
 /// ```
 #[derive(Debug, Default)]
 pub(super) struct WorkQueue {
@@ -54,7 +54,7 @@ pub(super) struct WorkQueue {
     rebalancing: bool,
     /// Global services and jobs.
     global: BTreeSet<String>,
-    /// Services whose update waits for a daemon, or may wait for room.
+    /// Services whose update waits for a daemon, or may wait for room or a network's owner.
     held: BTreeSet<String>,
     /// Tasks that wait for a port of another service's task.
     swapping: BTreeSet<String>,
@@ -152,8 +152,12 @@ impl WorkQueue {
         set_member(&mut self.global, id, service.is_some_and(is_global));
         let group = service.and_then(|service| PlacementGroup::of(&service.spec));
         set_member(&mut self.grouped, id, group.is_some());
-        let is_held =
-            |s: &Service| update_waits(s).is_some() || room::matters(s) || s.is_on_probation();
+        let is_held = |s: &Service| {
+            update_waits(s).is_some()
+                || room::matters(s)
+                || s.is_on_probation()
+                || shared_network::may_wait(s)
+        };
         set_member(&mut self.held, id, service.is_some_and(is_held));
         set_member(
             &mut self.rebalanced,
