@@ -1,5 +1,5 @@
 //! What the cluster has before a deployment.
-use crate::Lookup;
+use crate::{LocalNetwork, Lookup};
 use shoal_bind_mounts::Survey;
 use shoal_model::{DependencyKind, NodeAbilities, Timestamp, docker, stacks::Revision};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +13,8 @@ pub struct Cluster {
     pub stopping: Vec<LiveTask>,
     /// The networks that the client may see, by name.
     pub networks: BTreeMap<String, docker::Network>,
+    /// The local ones among [`crate::Request::joined_networks`].
+    pub local_networks: Vec<LocalNetwork>,
     /// The secrets and configs that the client may see.
     pub files: Vec<StoredFile>,
     /// `None` while a manager is older than 0.5.

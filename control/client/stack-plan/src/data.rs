@@ -31,7 +31,7 @@ pub(crate) fn describe(request: &Request, stack: &TypedStack, cluster: &Cluster)
         volumes: volumes.collect(),
         orphans: orphans(request, cluster),
         is_rollback: request.rollback.is_some(),
-        adoption: request.adoption.clone(),
+        adoption: request.takeover.as_ref().map(crate::takeover::Takeover::adoption),
         consents: request.consents.clone(),
         command: request.command.clone(),
     }

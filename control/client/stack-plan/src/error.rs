@@ -20,6 +20,8 @@ pub enum PlanError {
          network create -d overlay --attachable {name}`"
     )]
     MissingNetwork { name: String },
+    #[error("network {name}: it exists only on one node, so services cannot join it. {remedy}")]
+    LocalNetwork { name: String, remedy: String },
     #[error("service {service}: {kind} not found: {name}")]
     MissingFile { service: String, kind: DependencyKind, name: String },
     #[error("the content of the {kind} {name} is not base64")]

@@ -12,13 +12,14 @@
 //! |---|---|
 //! | `routes`, `as_compose`, `jobs` | what does a file for one host mean in a cluster? |
 //! | `images`, `reference` | which image does each service run? |
-//! | `versions`, `networks` | which secrets, configs and networks change? |
+//! | `versions`, `networks`, `bridges` | which secrets, configs and networks change? |
 //! | `data` | what does `shoal_bind_mounts` decide about the mounts? |
 //! | `revisions`, `by_hand` | what is recorded or restored, and what was changed since? |
 //! | `takeover` | what does the stack adopt from a Compose project? |
 #![forbid(unsafe_code)]
 
 mod as_compose;
+mod bridges;
 mod by_hand;
 mod cluster;
 mod data;
@@ -38,6 +39,7 @@ pub mod takeover;
 mod tests;
 mod versions;
 
+pub use bridges::{COMPOSE_PROJECT, LocalNetwork, NetworkUser};
 pub use cluster::{Cluster, LiveService, LiveTask, StoredFile};
 pub use error::PlanError;
 pub use images::{Lookup, Pinned, Resolve, pin};

@@ -1,7 +1,6 @@
 //! Creates a stack's missing networks, and compares the existing ones with the file.
 use crate::{Cluster, Plan, PlanError, Request, Step};
 use shoal_model::{
-    NodeNetwork, attachments,
     docker::{Ipam, IpamConfig, Network, NetworkCreateRequest},
     stack_in,
 };
@@ -14,9 +13,7 @@ impl Request {
     /// The networks that services use, and that neither the stack nor `cluster` has.
     pub fn unknown_networks(&self, cluster: &Cluster) -> BTreeSet<&str> {
         let own = BTreeSet::from_iter(self.stack.networks.values().map(|network| &*network.name));
-        let used = self.stack.services.values().flat_map(|service| attachments(&service.spec));
-        let used = used.filter(|attachment| NodeNetwork::of(attachment).is_none());
-        let names = used.filter_map(|attachment| attachment.target.as_deref());
+        let names = self.joined_networks().into_iter();
         names.filter(|name| !own.contains(name) && !cluster.networks.contains_key(*name)).collect()
     }
 }
@@ -33,7 +30,11 @@ pub(crate) fn plan(request: &Request, cluster: &Cluster, plan: &mut Plan) -> Res
         BTreeMap::from_iter(stack.networks.values().map(|network| (&network.name, network)));
     for (name, wanted) in wanted {
         plan.networks.push(wanted.clone());
-        let Some(present) = cluster.networks.get(name) else {
+        // A takeover removes the project's bridges.
+        let stays = |network: &&Network| {
+            request.takeover.is_none() || network.scope.as_deref() != Some("local")
+        };
+        let Some(present) = cluster.networks.get(name).filter(stays) else {
             plan.steps.push(Step::CreateNetwork(Box::new(wanted.clone())));
             continue;
         };

@@ -3,8 +3,8 @@ mod lines;
 mod settling;
 
 use crate::{
-    Cluster, PlanError, Request, Spec as _, StoredFile, as_compose, data, images, jobs, labels,
-    networks, reference::made_name, routes, versions,
+    Cluster, LocalNetwork, PlanError, Request, Spec as _, StoredFile, as_compose, bridges, data,
+    images, jobs, labels, networks, reference::made_name, routes, takeover::Takeover, versions,
 };
 use shoal_bind_mounts::{Fate, Orphan, Project};
 use shoal_labels::ANONYMOUS_OF;
@@ -48,6 +48,11 @@ pub struct Messages {
 pub enum Step {
     /// Gives a revision's image a name of its own, because its tag has moved to another image.
     NameImage { id: String, name: String },
+    /// Replaces an unused local bridge with an overlay of the same name.
+    ReplaceBridge { bridge: Box<LocalNetwork>, overlay: Box<NetworkCreateRequest> },
+    /// Stops a Compose project and adopts its data. The project starts again if this step, a later one
+    /// or a service fails. With `claims_volumes`, the adopted volumes become the current copies.
+    TakeOver { takeover: Box<Takeover>, claims_volumes: bool },
     /// Creates a version of a secret or config.
     CreateFile { kind: DependencyKind, spec: Box<DependencySpec> },
     /// Changes the labels of one.
@@ -127,6 +132,7 @@ pub fn plan(
     }
     let described = data::describe(request, &stack, cluster);
     plan.data = shoal_bind_mounts::plan(&described, &cluster.survey, project)?;
+    plan.make_way(request, cluster)?;
     plan.add_orphans(request, cluster, &described.orphans);
     for key in stack.order {
         if let Some(service) = stack.services.remove(&key) {
@@ -162,15 +168,30 @@ impl Plan {
                     deployment.secrets.push((**spec).clone())
                 }
                 Step::CreateFile { spec, .. } => deployment.configs.push((**spec).clone()),
-                Step::CreateNetwork(network) => deployment.networks.push((**network).clone()),
+                Step::CreateNetwork(network) | Step::ReplaceBridge { overlay: network, .. } => {
+                    deployment.networks.push((**network).clone())
+                }
                 Step::RemoveService { name, .. } => deployment.removed.push(name.clone()),
                 Step::NameImage { .. }
+                | Step::TakeOver { .. }
                 | Step::LabelFile { .. }
                 | Step::SetAttachable { .. }
                 | Step::AwaitStop { .. } => {}
             }
         }
         deployment
+    }
+
+    /// Adds the steps that free names, subnets and data for all others.
+    fn make_way(&mut self, request: &Request, cluster: &Cluster) -> Result<(), PlanError> {
+        let mut first = bridges::plan(request, cluster)?;
+        if let Some(takeover) = &request.takeover {
+            // Otherwise an interrupted client has claimed them, and a volume may have moved since.
+            let claims_volumes = cluster.services.is_empty();
+            first.push(Step::TakeOver { takeover: Box::new(takeover.clone()), claims_volumes });
+        }
+        self.steps.splice(..0, first);
+        Ok(())
     }
 
     fn add_orphans(&mut self, request: &Request, cluster: &Cluster, orphans: &[Orphan]) {

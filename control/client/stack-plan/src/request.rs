@@ -1,6 +1,6 @@
 //! What the user asks for.
-use crate::Resolve;
-use shoal_bind_mounts::{Adoption, Consents};
+use crate::{Resolve, takeover::Takeover};
+use shoal_bind_mounts::Consents;
 use shoal_files::FileIdentity;
 use shoal_model::{Timestamp, stacks::RevisionNumber};
 use shoal_stackfile::TypedStack;
@@ -24,7 +24,7 @@ pub struct Request {
     /// What the user accepts for the data.
     pub consents: Consents,
     /// The Compose project that the stack takes over.
-    pub adoption: Option<Adoption>,
+    pub takeover: Option<Takeover>,
     /// The user's command, quoted for a shell. Remedies append flags to it.
     pub command: String,
     /// Set if `stack` comes from a revision.

@@ -53,8 +53,8 @@ pub enum Decision {
     Deploy(String),
 }
 
-/// The steps before and around a deployment.
-#[derive(Clone, Default, Debug)]
+/// A Compose project, and what a stack adopts from it.
+#[derive(Clone, PartialEq, Default, Debug)]
 pub struct Takeover {
     /// The project's node.
     pub node: NodeId,
@@ -71,7 +71,7 @@ pub struct Takeover {
 }
 
 /// What the project knows of an image.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, PartialEq, Default, Debug)]
 pub struct NeededImage {
     /// The id of a container that runs it.
     pub container: Option<String>,
@@ -202,7 +202,7 @@ pub(crate) fn check_unfinished(request: &Request, cluster: &Cluster) -> Result<(
     let reports = cluster.survey.nodes.values().flat_map(|node| &node.engines);
     let mut marks = reports.flat_map(|report| &report.takeovers);
     match marks.find(|mark| mark.stack == request.stack.name && !mark.is_finished) {
-        Some(mark) if request.adoption.is_none() => {
+        Some(mark) if request.takeover.is_none() => {
             Err(TakeoverError::Unfinished { project: mark.project.clone() })
         }
         _ => Ok(()),
@@ -212,12 +212,7 @@ pub(crate) fn check_unfinished(request: &Request, cluster: &Cluster) -> Result<(
 impl Takeover {
     /// Makes the request use the project's data and images. `digests` has the images that came from
     /// a registry.
-    pub fn apply(
-        &self,
-        digests: &BTreeMap<String, String>,
-        request: &mut Request,
-        cluster: &mut Cluster,
-    ) {
+    pub fn apply(self, digests: &BTreeMap<String, String>, request: &mut Request) {
         for (key, service) in &mut request.stack.services {
             let spec = &mut service.spec;
             if let Some(owner) = self.orders.owners.get(key) {
@@ -233,23 +228,20 @@ impl Takeover {
                 spec.container_mut().image = Some(image.familiar());
             }
         }
-        // The project's bridges make way for these.
-        for wanted in request.stack.networks.values() {
-            let present = cluster.networks.get(&wanted.name);
-            if present.is_some_and(|network| network.scope.as_deref() == Some("local")) {
-                cluster.networks.remove(&wanted.name);
-            }
-        }
-        request.adoption = Some(Adoption {
+        request.takeover = Some(self);
+    }
+
+    pub(crate) fn adoption(&self) -> Adoption {
+        Adoption {
             project: self.orders.project.clone(),
             node: self.node.clone(),
             paths: self.orders.paths.clone(),
             volumes: self.orders.volumes.keys().cloned().collect(),
-        });
+        }
     }
 
     /// What it does, for a line that starts with "Taking over" or "Would take over".
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let Orders { project, engine, volumes, paths, .. } = &self.orders;
         let mut lines =
             vec![format!("the Compose project {project} from {engine} on {}", self.host)];

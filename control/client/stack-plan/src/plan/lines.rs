@@ -34,13 +34,17 @@ impl Step {
 
     /// The start of its error message.
     pub fn failure(&self) -> String {
-        format!("failed to {} {}", self.verbs()[0], self.object())
+        let object = self.object();
+        let heading = object.lines().next().unwrap_or(&object);
+        format!("failed to {} {heading}", self.verbs()[0])
     }
 
     fn verbs(&self) -> [&'static str; 2] {
         match self {
             Step::NameImage { .. } => ["tag", "Tagging"],
             Step::CreateFile { .. } | Step::CreateNetwork(_) => ["create", "Creating"],
+            Step::ReplaceBridge { .. } => ["replace", "Replacing"],
+            Step::TakeOver { .. } => ["take over", "Taking over"],
             Step::LabelFile { .. } => ["update", "Updating"],
             Step::SetAttachable { .. } => ["make", "Making"],
             Step::RemoveService { .. } => ["remove", "Removing"],
@@ -51,6 +55,12 @@ impl Step {
     fn object(&self) -> String {
         match self {
             Step::NameImage { id, name } => format!("image {} as {name}", short_id(id)),
+            Step::ReplaceBridge { overlay, .. } => format!(
+                "the unused bridge network {} by an attachable overlay with {} subnet",
+                overlay.name,
+                if overlay.ipam.is_some() { "the same" } else { "a new" }
+            ),
+            Step::TakeOver { takeover, .. } => takeover.describe(),
             Step::CreateFile { kind, spec } => format!("{kind} {}", spec.name),
             Step::LabelFile { stored, .. } => {
                 format!("the labels of {} {}", stored.kind, stored.name)

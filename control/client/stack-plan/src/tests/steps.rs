@@ -300,3 +300,89 @@ fn a_restart_passes_down_a_long_chain() {
     let updated = plan.services.iter().filter(|service| service.action == Action::Update);
     assert_eq!(updated.count(), 100);
 }
+
+const PROXIED: &str = "
+services: { web: { image: 'web:1', networks: [default, proxy] } }
+networks: { proxy: { external: true } }
+";
+
+/// Adds a bridge of the Compose project `app`, with a container of each project in `users`.
+fn add_bridge(cluster: &mut Cluster, name: &str, subnet: &str, users: &[&str]) {
+    let network = json!({
+        "Name": name,
+        "Driver": "bridge",
+        "IPAM": { "Config": [{ "Subnet": subnet }] },
+        "Labels": { COMPOSE_PROJECT: "app" },
+    });
+    let users = users.iter().map(|project| NetworkUser {
+        name: format!("{project}-1"),
+        project: Some((*project).to_owned()),
+    });
+    cluster.local_networks.push(LocalNetwork {
+        id: "b1".into(),
+        settings: serde_json::from_value(network).unwrap(),
+        users: users.collect(),
+    });
+    let listed = docker::Network { scope: Some("local".into()), ..docker::Network::default() };
+    cluster.networks.insert(name.into(), listed);
+}
+
+fn taking_over(file: &str) -> Request {
+    let mut request = request(file);
+    let mut takeover = takeover::Takeover { host: "n1".into(), ..takeover::Takeover::default() };
+    takeover.orders.project = "app".into();
+    takeover.apply(&BTreeMap::new(), &mut request);
+    request
+}
+
+#[test]
+fn the_manager_checks_the_overlay_for_a_bridge_which_keeps_only_a_chosen_subnet() {
+    for (subnet, is_kept) in [("172.18.0.0/16", false), ("10.7.0.0/24", true)] {
+        let mut cluster = Cluster::default();
+        add_bridge(&mut cluster, "proxy", subnet, &[]);
+        let overlay = settled(&request(PROXIED), &cluster, &[]).deployment().networks.remove(0);
+        assert_eq!(overlay.name, "proxy");
+        assert_eq!(overlay.driver.as_deref(), Some("overlay"));
+        assert_eq!(overlay.ipam.is_some(), is_kept);
+    }
+}
+
+#[test]
+fn a_project_stops_after_bridges_are_replaced_and_before_its_network_is_created_again() {
+    let mut cluster = Cluster::default();
+    add_bridge(&mut cluster, "proxy", "172.18.0.0/16", &[]);
+    add_bridge(&mut cluster, "shop_default", "172.19.0.0/16", &["app"]);
+    let plan = settled(&taking_over(PROXIED), &cluster, &[]);
+    assert!(
+        matches!(
+            plan.steps[..],
+            [
+                Step::ReplaceBridge { .. },
+                Step::TakeOver { claims_volumes: true, .. },
+                Step::CreateNetwork(_)
+            ]
+        ),
+        "{plan:?}"
+    );
+    assert!(lines(&plan, &cluster)[1].starts_with("Would take over the Compose project app"));
+}
+
+#[test]
+fn a_repeated_takeover_claims_no_volume_again() {
+    let plan = settled(&taking_over(WEB), &running(WEB), &[]);
+    assert!(matches!(plan.steps[..], [Step::TakeOver { claims_volumes: false, .. }]), "{plan:?}");
+}
+
+#[test]
+fn a_bridge_with_containers_stops_the_plan() {
+    for (request, network, remedy) in [
+        (request(PROXIED), "proxy", "shoal network connect proxy app-1"),
+        (request(WEB), "shop_default", "--take-over=app"),
+        (taking_over(WEB), "shop_default", "`shoal network disconnect shop_default other-1`"),
+    ] {
+        let mut cluster = Cluster::default();
+        add_bridge(&mut cluster, network, "172.18.0.0/16", &["app", "other"]);
+        let error = plan(&request, &cluster, &mut NoFiles).unwrap_err().to_string();
+        assert!(error.contains(remedy), "{error}");
+    }
+}

@@ -62,10 +62,9 @@ async fn deploy(
         made_images: images.into_values().map(|image| image.name).collect(),
         ..Request::default()
     });
-    let mut cluster = facts::objects(deployment).await?;
+    let cluster = facts::objects(deployment).await?;
     if let Some(name) = args.take_over.clone() {
-        deployment.takeover =
-            takeover::prepare(deployment, name, &project, &mut request, &mut cluster).await?;
+        takeover::prepare(deployment, name, &project, &mut request, &cluster).await?;
     }
     let prepared = deployment.prepare(request, cluster).await?;
     deployment.carry_out(&prepared, origin).await

@@ -4,13 +4,11 @@
 use super::{
     Output,
     binds::{self, LocalFiles},
-    bridges::Bridges,
-    cluster_check, facts, history,
+    bridges, cluster_check, facts, history,
     lease::Lease,
     output::{DataRow, merged},
-    rollout, steps,
+    steps,
     submission::Logins,
-    takeover,
 };
 use crate::{
     args::StackRollout,
@@ -20,7 +18,7 @@ use crate::{
 };
 use shoal_bind_mounts::Consents;
 use shoal_model::stacks::{Beginning, History, Origin, Outcome};
-use shoal_stack_plan::{Action, Cluster, Plan, Request, takeover::Takeover};
+use shoal_stack_plan::{Action, Cluster, Plan, Request};
 use std::env;
 
 /// One run of `stack deploy` or `stack rollback`. Always [close](Self::close) it.
@@ -31,7 +29,6 @@ pub(super) struct Deployment<'a> {
     pub(super) client: Client,
     pub(super) output: Output,
     pub(super) history: History,
-    pub(super) takeover: Option<Takeover>,
     /// `None` in a dry run.
     lease: Option<Lease>,
     /// For the summary.
@@ -45,7 +42,6 @@ pub(super) struct Prepared {
     pub(super) plan: Plan,
     pub(super) logins: Logins,
     files: LocalFiles,
-    bridges: Bridges,
 }
 
 impl<'a> Deployment<'a> {
@@ -62,16 +58,7 @@ impl<'a> Deployment<'a> {
             None => history::list(client, stack).await?.unwrap_or_default(),
         };
         let client = lease.as_ref().map_or(client, Lease::client).clone();
-        Ok(Deployment {
-            stack,
-            flags,
-            client,
-            output,
-            history,
-            takeover: None,
-            lease,
-            data: Vec::new(),
-        })
+        Ok(Deployment { stack, flags, client, output, history, lease, data: Vec::new() })
     }
 
     /// Adds what the shared flags ask for.
@@ -98,6 +85,7 @@ impl<'a> Deployment<'a> {
         let logins = Logins::read(client, &request.stack, self.flags.with_registry_auth)?;
         published::check_daemon_for_stack(client, &request.stack).await?;
         facts::complete(self, &request, &logins, &mut cluster).await?;
+        cluster.local_networks = bridges::find(client, &request).await?;
         let mut files = LocalFiles::new(self.stack, &cluster.survey.files);
         let mut plan = loop {
             let planned = shoal_stack_plan::plan(&request, &cluster, &mut files);
@@ -105,9 +93,7 @@ impl<'a> Deployment<'a> {
                 break planned?;
             }
         };
-        let bridges = Bridges::find(client, &request, &cluster.survey.manager).await?;
         let mut changes = plan.deployment();
-        changes.networks.extend(bridges.overlays());
         changes.with_registry_auth = self.flags.with_registry_auth;
         changes.logins = logins.by_service();
         let verdict = cluster_check::run(self, &cluster, &changes).await?;
@@ -116,7 +102,7 @@ impl<'a> Deployment<'a> {
         for line in verdict.cuts.lines() {
             if verdict.cuts.is_warning() { self.output.warn(line) } else { self.output.note(line) }
         }
-        Ok(Prepared { request, cluster, plan, logins, files, bridges })
+        Ok(Prepared { request, cluster, plan, logins, files })
     }
 
     fn explain(&self, plan: &Plan) {
@@ -135,13 +121,9 @@ impl<'a> Deployment<'a> {
 
     /// Executes the plan, or prints it in a dry run.
     pub(super) async fn carry_out(&mut self, prepared: &Prepared, origin: Origin) -> CliResult<()> {
-        let Prepared { request, cluster, plan, bridges, .. } = prepared;
+        let Prepared { request, cluster, plan, .. } = prepared;
         self.data = binds::rows(&plan.data, &cluster.survey);
         let Some(lease) = &mut self.lease else {
-            if let Some(takeover) = &self.takeover {
-                self.output.step(format!("Would take over {}", takeover.describe()));
-            }
-            bridges.show(&self.output);
             plan.lines(cluster, &self.history).iter().for_each(|line| self.output.step(line));
             return Ok(());
         };
@@ -162,19 +144,11 @@ impl<'a> Deployment<'a> {
     }
 
     async fn execute(&self, prepared: &Prepared) -> CliResult<()> {
-        let Prepared { plan, files, bridges, .. } = prepared;
+        let Prepared { plan, files, .. } = prepared;
         let client = &self.client;
         files.send(client, &plan.data, &self.output).await?;
         binds::keep_paths(client, &plan.data).await?;
-        bridges.replace(client, &self.output).await?;
-        let start = Box::pin(async {
-            let ids = steps::run(self, prepared).await?;
-            rollout::run(self, prepared, &ids).await
-        });
-        match &self.takeover {
-            Some(takeover) => takeover::around(self, takeover, &prepared.cluster, start).await?,
-            None => start.await?,
-        }
+        Box::pin(steps::run(self, prepared)).await?;
         if !self.flags.detach {
             files.verify(client, &plan.data, &self.output).await?;
         }

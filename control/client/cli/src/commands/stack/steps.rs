@@ -1,9 +1,9 @@
-//! Executes the steps of a plan that come before and after its services.
+//! Executes the steps of a plan, and then rolls out its services.
 
 use super::{
-    ENDED, POLL_INTERVAL,
+    ENDED, POLL_INTERVAL, bridges,
     deployment::{Deployment, Prepared},
-    facts,
+    facts, rollout, takeover,
 };
 use crate::{
     commands::file_ids,
@@ -15,28 +15,45 @@ use shoal_stack_plan::{FileIds, Plan, Step, StoredFile};
 use std::{collections::BTreeSet, time::Instant};
 use tokio::time::sleep;
 
-/// Returns the ids of all secrets and configs, including the new ones.
-pub(super) async fn run(deployment: &Deployment<'_>, prepared: &Prepared) -> CliResult<FileIds> {
+pub(super) async fn run(deployment: &Deployment<'_>, prepared: &Prepared) -> CliResult<()> {
     let mut ids = FileIds::of(&prepared.cluster.files);
-    for step in &prepared.plan.steps {
-        deployment.output.step(step.announcement());
-        match take(deployment, step, &mut ids).await {
-            // An upgrade must not stop deployments that worked before it.
-            Err(error) if matches!(step, Step::SetAttachable { .. }) && is_too_old(&error) => {
-                deployment.output.warn(format!("{}: upgrade the managers first", step.failure()));
+    let mut open_takeover = None;
+    let attempt = async {
+        for step in &prepared.plan.steps {
+            if let Step::TakeOver { takeover, .. } = step {
+                open_takeover = Some(takeover);
             }
-            Err(CliError::Daemon { status, message }) => {
-                return Err(CliError::Daemon {
-                    status,
-                    message: format!("{}: {message}", step.failure()),
-                });
-            }
-            result => result?,
+            announce_and_take(deployment, step, &mut ids).await?;
         }
+        rollout::run(deployment, prepared, &ids).await
+    };
+    let result = attempt.await;
+    match open_takeover {
+        Some(takeover) => takeover::conclude(deployment, takeover, result).await,
+        None => result,
     }
-    Ok(ids)
 }
 
+async fn announce_and_take(
+    deployment: &Deployment<'_>,
+    step: &Step,
+    ids: &mut FileIds,
+) -> CliResult<()> {
+    deployment.output.step(step.announcement());
+    match take(deployment, step, ids).await {
+        // An upgrade must not stop deployments that worked before it.
+        Err(error) if matches!(step, Step::SetAttachable { .. }) && is_too_old(&error) => {
+            deployment.output.warn(format!("{}: upgrade the managers first", step.failure()));
+            Ok(())
+        }
+        Err(CliError::Daemon { status, message }) => {
+            Err(CliError::Daemon { status, message: format!("{}: {message}", step.failure()) })
+        }
+        result => result,
+    }
+}
+
+/// Adds new secrets and configs to `ids`.
 async fn take(deployment: &Deployment<'_>, step: &Step, ids: &mut FileIds) -> CliResult<()> {
     let client = &deployment.client;
     match step {
@@ -44,6 +61,12 @@ async fn take(deployment: &Deployment<'_>, step: &Step, ids: &mut FileIds) -> Cl
             let name = escape(name);
             client.post_empty(&format!("/shoal/image-fetches/{name}?id={}", escape(id))).await?;
             client.post_empty(&format!("/shoal/image-copies/{name}")).await.map(drop)
+        }
+        Step::ReplaceBridge { bridge, overlay } => {
+            bridges::replace(deployment, bridge, overlay).await
+        }
+        Step::TakeOver { takeover, claims_volumes } => {
+            takeover::begin(deployment, takeover, *claims_volumes).await
         }
         Step::CreateFile { kind, spec } => {
             let created: Value = client.post_json(&format!("/{kind}s/create"), spec).await?;

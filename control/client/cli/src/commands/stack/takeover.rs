@@ -47,8 +47,8 @@ pub(super) async fn prepare(
     name: Option<String>,
     project: &Project,
     request: &mut Request,
-    cluster: &mut Cluster,
-) -> CliResult<Option<Takeover>> {
+    cluster: &Cluster,
+) -> CliResult<()> {
     let output = &deployment.output;
     let sources = request.stack.bind_sources.keys().map(|path| clean_path(path));
     let built = project.with_build().into_iter();
@@ -65,7 +65,7 @@ pub(super) async fn prepare(
         Decision::TakeOver(takeover) => *takeover,
         Decision::Deploy(reason) => {
             output.note(format!("Nothing to take over: {reason}"));
-            return Ok(None);
+            return Ok(());
         }
     };
     takeover.warnings.iter().for_each(|warning| output.warn(warning));
@@ -74,8 +74,8 @@ pub(super) async fn prepare(
     if !deployment.flags.dry_run {
         digests = provide_images(deployment, &takeover, request).await?;
     }
-    takeover.apply(&digests, request, cluster);
-    Ok(Some(takeover))
+    takeover.apply(&digests, request);
+    Ok(())
 }
 
 async fn hosts(deployment: &Deployment<'_>, directory: &str) -> CliResult<Vec<Host>> {
@@ -174,26 +174,29 @@ async fn provide_images(
     Ok(digests)
 }
 
-/// Stops the project and awaits `start`. If either fails, the project starts again.
-pub(super) async fn around(
+/// Stops the project and adopts its data. Always [`conclude`] the takeover, even if this fails.
+pub(super) async fn begin(
     deployment: &Deployment<'_>,
     takeover: &Takeover,
-    cluster: &Cluster,
-    start: impl Future<Output = CliResult<()>>,
+    claims_volumes: bool,
+) -> CliResult<()> {
+    change(deployment, takeover, Step::Begin(takeover.orders.clone())).await?;
+    if claims_volumes {
+        claim_volumes(&deployment.client, takeover).await?;
+    }
+    Ok(())
+}
+
+/// Makes the takeover final if the stack has started. Otherwise the project starts again.
+pub(super) async fn conclude(
+    deployment: &Deployment<'_>,
+    takeover: &Takeover,
+    started: CliResult<()>,
 ) -> CliResult<()> {
     let Takeover { orders, host, .. } = takeover;
     let output = &deployment.output;
     let project = &orders.project;
-    output.step(format!("Taking over {}", takeover.describe()));
-    let attempt = async {
-        change(deployment, takeover, Step::Begin(orders.clone())).await?;
-        // Otherwise the interrupted client has done this, and a volume may have moved since.
-        if cluster.services.is_empty() {
-            claim_volumes(&deployment.client, takeover).await?;
-        }
-        start.await
-    };
-    let Err(error) = attempt.await else {
+    let Err(error) = started else {
         change(deployment, takeover, Step::Finish).await?;
         output.warn(format!(
             "do not start {project} with Compose again. `docker compose down` on {host} removes its \
