@@ -277,7 +277,9 @@ fn a_plan_names_exactly_the_connections_that_its_deployment_cuts() {
     })
     .unwrap();
 
-    sh(manager, &narrow);
+    let printed = sh(manager, &format!("{narrow} 2>&1"));
+    let (before_changes, _) = printed.split_once("Updating service").unwrap();
+    assert!(before_changes.contains(pool), "{printed}");
     wait_until(&billing, "db", false);
     wait_until(&web, &unlisted, false);
     wait_for("the port to close", patiently(), || {

@@ -18,6 +18,7 @@ use crate::{
 };
 use shoal_bind_mounts::Consents;
 use shoal_model::stacks::{Beginning, History, Origin, Outcome};
+use shoal_policy::Cuts;
 use shoal_stack_plan::{Action, Cluster, Plan, Request};
 use std::env;
 
@@ -99,10 +100,20 @@ impl<'a> Deployment<'a> {
         let verdict = cluster_check::run(self, &cluster, &changes).await?;
         plan.settle(&request, &cluster, &verdict.services);
         self.explain(&plan);
-        for line in verdict.cuts.lines() {
-            if verdict.cuts.is_warning() { self.output.warn(line) } else { self.output.note(line) }
-        }
+        self.show_cuts(&verdict.cuts);
         Ok(Prepared { request, cluster, plan, logins, files })
+    }
+
+    /// A deployment shows cuts before its first change, and again among its final warnings.
+    fn show_cuts(&self, cuts: &Cuts) {
+        for line in cuts.lines() {
+            if !cuts.is_warning() || !self.flags.dry_run {
+                self.output.note(&line);
+            }
+            if cuts.is_warning() {
+                self.output.warn(line);
+            }
+        }
     }
 
     fn explain(&self, plan: &Plan) {
