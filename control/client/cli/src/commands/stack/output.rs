@@ -5,6 +5,7 @@
 
 mod board;
 mod notes;
+mod progress_log;
 mod summary;
 mod warnings;
 
@@ -14,17 +15,9 @@ pub(crate) use summary::DataRow;
 use crate::{client::Client, output::footer, terminal};
 use board::{Board, Window};
 use parking_lot::Mutex;
-use std::{
-    env,
-    fmt::Display,
-    mem::take,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use progress_log::ProgressLog;
+use std::{env, fmt::Display, mem::take, sync::Arc, time::Instant};
 use warnings::Warnings;
-
-/// Minimum time between two lines of progress in a log.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The output of one command. Clones share it, and dropping the last one [finishes](Self::finish) it.
 #[derive(Clone)]
@@ -41,8 +34,7 @@ struct State {
     mode: Mode,
     board: Board,
     warnings: Warnings,
-    logged: String,
-    logged_at: Instant,
+    log: ProgressLog,
 }
 
 impl Output {
@@ -59,8 +51,7 @@ impl Output {
             mode,
             board: Board::default(),
             warnings: Warnings::default(),
-            logged: String::new(),
-            logged_at: Instant::now(),
+            log: ProgressLog::default(),
         })))
     }
 
@@ -94,6 +85,15 @@ impl Output {
     /// Reports that a service has converged or completed.
     pub(crate) fn ready(&self, service: &str, text: impl Display) {
         self.0.lock().update(service, &text.to_string(), true);
+    }
+
+    /// Gives a pipe its line of progress, if one is due. Call it when every service has been reported.
+    pub(crate) fn end_poll(&self) {
+        let mut state = self.0.lock();
+        let State { mode: Mode::Log, board, log, .. } = &mut *state else { return };
+        if let Some(line) = log.poll_line(board, Instant::now()) {
+            println!("{line}");
+        }
     }
 
     /// Keeps a warning for the end. Warnings that differ only in a leading name share a line.
@@ -144,21 +144,11 @@ impl Output {
 impl State {
     fn update(&mut self, service: &str, text: &str, is_ready: bool) {
         let has_changed = self.board.set(service, text, is_ready);
-        match self.mode {
-            Mode::Terminal if has_changed => {
-                if let Some(window) = window() {
-                    footer::show(self.board.lines(window));
-                }
-            }
-            Mode::Log if self.logged_at.elapsed() >= LOG_INTERVAL => {
-                let line = self.board.log_line();
-                if line != self.logged {
-                    println!("{line}");
-                }
-                self.logged = line;
-                self.logged_at = Instant::now();
-            }
-            _ => {}
+        if has_changed
+            && self.mode == Mode::Terminal
+            && let Some(window) = window()
+        {
+            footer::show(self.board.lines(window));
         }
     }
 

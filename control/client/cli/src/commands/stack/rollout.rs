@@ -208,6 +208,7 @@ impl Rollout<'_> {
         for service in self.services {
             has_come_up |= self.observe(service)?;
         }
+        self.deployment.output.end_poll();
         if has_come_up {
             self.sent.values_mut().for_each(Standing::forgive);
         }
