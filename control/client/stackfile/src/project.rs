@@ -42,17 +42,23 @@ pub fn load(
 }
 
 /// What Compose would call the project: the last `name` of its files, or else its directory.
-pub fn project_name(sources: &[Source], directory: &str, variable: Variable<'_>) -> String {
-    // A file that is wrong is refused when it is loaded.
-    let named = sources.iter().filter(|source| has_name_key(&source.text));
-    let documents = named.flat_map(|one| yaml::parse(&one.text).unwrap_or_default());
-    let given = documents.rev().find_map(|document| {
+pub fn project_name(
+    sources: &[Source],
+    directory: &str,
+    variable: Variable<'_>,
+) -> Result<String, StackError> {
+    let mut documents = Vec::new();
+    for source in sources.iter().filter(|source| has_name_key(&source.text)) {
+        let in_file = |reason| StackError::File { path: source.path.clone(), reason };
+        documents.extend(yaml::parse(&source.text).map_err(in_file)?);
+    }
+    let given = documents.iter().rev().find_map(|document| {
         let name = interpolate::text(document.value["name"].as_str()?, variable, &mut Unset::new());
         name.ok().filter(|name| !name.is_empty())
     });
     let name = given.as_deref().or(directory.rsplit('/').next()).unwrap_or_default().to_lowercase();
     let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c), "");
-    name.trim_start_matches(['-', '_']).to_owned()
+    Ok(name.trim_start_matches(['-', '_']).to_owned())
 }
 
 /// Whether a file may have the key `name`. Most have none, and need not be parsed twice.

@@ -49,12 +49,12 @@ impl Project {
         let first = sources.first().and_then(|first| Path::new(&first.path).parent());
         let directory = first.unwrap_or(Path::new("/")).to_string_lossy().into_owned();
         let mut variables = Variables::read(&args.env_file, &directory, stack, output)?;
-        let compose_name = variables.compose_name.clone().unwrap_or_else(|| {
-            // Compose does not know the stack's name.
-            let variable =
-                |name: &str| if name == PROJECT_NAME { None } else { variables.get(name) };
-            shoal_stackfile::project_name(&sources, &directory, &variable)
-        });
+        // Compose does not know the stack's name.
+        let of_compose = |name: &str| if name == PROJECT_NAME { None } else { variables.get(name) };
+        let compose_name = match &variables.compose_name {
+            Some(name) => name.clone(),
+            None => shoal_stackfile::project_name(&sources, &directory, &of_compose)?,
+        };
         variables.project = variables.get(PROJECT_NAME).or_else(|| Some(compose_name.clone()));
         let (variable, mut unset) = (|name: &str| variables.get(name), BTreeSet::new());
         let read = RefCell::new(Vec::from_iter(sources.iter().map(|source| source.path.clone())));
