@@ -9,7 +9,11 @@ use crate::{
     routes::{images::blocking, ok},
 };
 use axum::{
-    Extension, body::Body, extract::State, http::header::CONTENT_TYPE, response::IntoResponse as _,
+    Extension,
+    body::Body,
+    extract::State,
+    http::{Uri, header::CONTENT_TYPE},
+    response::IntoResponse as _,
 };
 use serde_json::json;
 use shoal_files::{Budget, MergeSummary, REPOSITORY_LABEL, ROOT, Tree, scan};
@@ -25,27 +29,19 @@ const SNAPSHOT: &str = "project-files.preview";
 /// Held while that snapshot is in use.
 static SNAPSHOT_TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Asks the node that has a volume what a list of project files would change there.
-pub(super) async fn seed_preview(
+/// Asks the node that has a volume what a list of project files would change there, or tells it which
+/// missing files to keep and which to delete.
+pub(super) async fn seeded_volume(
+    uri: Uri,
     State(ctx): State<ApiContext>,
     cluster: Extension<Cluster>,
     limits: Limits,
     params: Params,
     body: Body,
 ) -> Answer {
-    let route = format!("{}?volume={}", node::SEED_PREVIEW, own_volume(&ctx, &limits, &params)?);
-    forward(&ctx, &cluster, &params, &route, params::bytes(body).await?).await
-}
-
-/// Tells that node which missing files to keep, and which to delete.
-pub(super) async fn seed_settle(
-    State(ctx): State<ApiContext>,
-    cluster: Extension<Cluster>,
-    limits: Limits,
-    params: Params,
-    body: Body,
-) -> Answer {
-    let route = format!("{}?volume={}", node::SEED_SETTLE, own_volume(&ctx, &limits, &params)?);
+    let settles = uri.path().ends_with("/seed-settle");
+    let path = if settles { node::SEED_SETTLE } else { node::SEED_PREVIEW };
+    let route = format!("{path}?volume={}", own_volume(&ctx, &limits, &params)?);
     forward(&ctx, &cluster, &params, &route, params::bytes(body).await?).await
 }
 

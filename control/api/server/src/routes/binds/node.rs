@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use shoal_bind_mounts::KeepPath;
 use shoal_common::spawn_blocking;
-use shoal_files::{DatedFiles, PathKind, PathReport, ROOT, SeededVolume, Settlement, Tree};
+use shoal_files::{
+    DatedFiles, PathKind, PathReport, ROOT, SeedError, SeededVolume, Settlement, Tree,
+};
 use shoal_model::{binds::is_system_path, data::DataId};
 use shoal_volumes::{MountTable, VolumeError, Volumes, within};
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc, time::Duration};
@@ -109,11 +111,9 @@ pub(super) async fn seed_preview(
     params: Params,
     body: Body,
 ) -> Answer {
-    let name = params.get("volume").unwrap_or_default();
-    let path = ctx.runtime.volumes().content(name)?;
     let tree: Tree = read(body).await?;
-    let summary = spawn_blocking(move || SeededVolume::open(&path)?.preview(&tree)).await?;
-    Ok(ok(json!(summary.map_err(|error| ApiError::conflict(format!("volume {name}: {error}")))?)))
+    let summary = in_volume(&ctx, &params, move |path| SeededVolume::open(path)?.preview(&tree));
+    Ok(ok(json!(summary.await?)))
 }
 
 pub(super) async fn seed_settle(
@@ -121,15 +121,25 @@ pub(super) async fn seed_settle(
     params: Params,
     body: Body,
 ) -> Answer {
+    let settlement: Settlement = read(body).await?;
+    let settle = move |path: &Path| {
+        let _turn = SeededVolume::lock(path)?;
+        SeededVolume::open(path)?.settle(&settlement)
+    };
+    in_volume(&ctx, &params, settle).await?;
+    Ok(ok(json!({})))
+}
+
+/// Runs blocking work on the content of the volume that a request names.
+async fn in_volume<T: Send + 'static>(
+    ctx: &ApiContext,
+    params: &Params,
+    work: impl FnOnce(&Path) -> Result<T, SeedError> + Send + 'static,
+) -> Result<T, ApiError> {
     let name = params.get("volume").unwrap_or_default();
     let path = ctx.runtime.volumes().content(name)?;
-    let settlement: Settlement = read(body).await?;
-    let settled = spawn_blocking(move || {
-        let _turn = SeededVolume::lock(&path)?;
-        SeededVolume::open(&path)?.settle(&settlement)
-    });
-    settled.await?.map_err(|error| ApiError::conflict(format!("volume {name}: {error}")))?;
-    Ok(ok(json!({})))
+    let result = spawn_blocking(move || work(&path)).await?;
+    result.map_err(|error| ApiError::conflict(format!("volume {name}: {error}")))
 }
 
 #[derive(Serialize, Deserialize)]
