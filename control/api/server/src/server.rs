@@ -10,6 +10,7 @@ pub(crate) mod heads;
 mod limiter;
 mod tls;
 mod unread;
+mod waking;
 
 use crate::browser::VerifiedHost;
 use axum::{Extension, body::Body, response::Response};
@@ -35,6 +36,7 @@ use tokio::{
     time::timeout,
 };
 use tower::ServiceExt;
+use waking::wake_at_end;
 
 /// Time that requests in progress have after the shutdown began.
 const GRACE: Duration = Duration::from_secs(2);
@@ -102,6 +104,7 @@ pub async fn serve_connection(
     routes: axum::Router,
 ) {
     let routes = routes.layer(Extension(VerifiedHost));
+    let routes = ServiceExt::<Request<Incoming>>::map_response(routes, wake_at_end);
     // A closed half is the end of the connection: the other node has given up.
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -241,7 +244,7 @@ impl Client {
         if self.has_tls {
             request.extensions_mut().insert(VerifiedHost);
         }
-        let answer = routes.oneshot(request).await?;
+        let answer = wake_at_end(routes.oneshot(request).await?);
         Ok(answer.map(|body| Body::new(MonitoredBody::new(body, self.receiver, in_progress))))
     }
 }

@@ -13,6 +13,7 @@ use std::{
     convert::Infallible,
     path::PathBuf,
     sync::atomic::{AtomicUsize, Ordering},
+    task::Poll,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -57,6 +58,12 @@ async fn late() -> Body {
     }))
 }
 
+/// Ends between two polls without a wake-up, like a channel whose sender is just being dropped.
+async fn abrupt() -> Body {
+    let mut polls = [Poll::Ready(Some(Ok::<_, Infallible>("line"))), Poll::Pending].into_iter();
+    Body::from_stream(stream::poll_fn(move |_| polls.next().unwrap_or(Poll::Ready(None))))
+}
+
 async fn endless() -> Body {
     Body::from_stream(stream::repeat(Ok::<_, Infallible>(Bytes::from_static(&[b'x'; 16 << 10]))))
 }
@@ -72,6 +79,7 @@ async fn server(connections: usize) -> Server {
     let routes = Router::new()
         .route("/", get(|| async { "ok" }).post(|body: String| async { body }))
         .route("/slow", get(slow))
+        .route("/abrupt", get(abrupt))
         .route("/late", get(late))
         .route("/endless", get(endless))
         .route("/stream", get(move || async move { idle_body(&counted) }));
@@ -110,6 +118,22 @@ async fn rest(mut client: UnixStream) -> String {
 
 fn ask(path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+}
+
+#[tokio::test]
+async fn a_stream_that_ends_between_two_polls_leaves_no_client_waiting() {
+    let server = server(4).await;
+    let until_close = "GET /abrupt HTTP/1.0\r\n\r\n".to_owned();
+    let pipelined = format!("GET /abrupt HTTP/1.1\r\nHost: x\r\n\r\n{}", ask("/abrupt"));
+    for requests in [until_close, pipelined] {
+        let (mut forwarded, far) = UnixStream::pair().unwrap();
+        forwarded.write_all(requests.as_bytes()).await.unwrap();
+        tokio::spawn(serve_connection(far, Router::new().route("/abrupt", get(abrupt))));
+        for client in [server.send(&requests).await, forwarded] {
+            let responses = rest(client).await;
+            assert_eq!(responses.matches("line").count(), requests.matches("GET").count());
+        }
+    }
 }
 
 #[tokio::test]
