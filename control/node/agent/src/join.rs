@@ -87,7 +87,9 @@ fn choose_error(earlier: Option<ControlError>, later: ControlError) -> ControlEr
 /// manager did not answer or there is no leader.
 fn join_error(error: &anyhow::Error) -> ControlError {
     let kind = match error.downcast_ref::<IdentityError>() {
-        Some(IdentityError::Connect { .. } | IdentityError::Busy { .. }) => ErrorKind::Unavailable,
+        Some(
+            IdentityError::Connect { .. } | IdentityError::Busy { .. } | IdentityError::Late { .. },
+        ) => ErrorKind::Unavailable,
         _ if error.is::<Elapsed>() => ErrorKind::Unavailable,
         _ => error.downcast_ref().map_or(ErrorKind::InvalidArgument, |e: &ControlError| e.kind),
     };

@@ -69,6 +69,15 @@ pub enum IdentityError {
         /// The whole chain of causes, for the user.
         reason: String,
     },
+    /// The manager's host accepted the connection, but the handshake timed out. One of the two
+    /// daemons is overloaded, or the manager hangs.
+    #[error("cannot connect to the manager at {addr}: {reason}")]
+    Late {
+        /// Its address.
+        addr: SocketAddr,
+        /// The whole chain of causes, for the user.
+        reason: String,
+    },
     /// The manager's root certificate is not the one the join token names.
     #[error(
         "remote CA does not match fingerprint. Expected: {expected}, got {found}: \
@@ -100,7 +109,9 @@ impl IdentityError {
     /// manager.
     pub fn about_node(&self) -> String {
         match self {
-            IdentityError::Connect { addr, reason } | IdentityError::Busy { addr, reason } => {
+            IdentityError::Connect { addr, reason }
+            | IdentityError::Busy { addr, reason }
+            | IdentityError::Late { addr, reason } => {
                 format!("cannot connect to {addr}: {reason}")
             }
             other => other.to_string(),

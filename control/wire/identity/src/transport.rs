@@ -26,7 +26,7 @@ pub use ticket::{Rendezvous, Ticket};
 use rustls::{AlertDescription, CertificateError, OtherError};
 use std::{error::Error, io, time::Duration};
 
-/// Timeout for connecting, TLS handshake included, on both sides.
+/// Timeout for connecting, until the other side's first TLS message.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Streams that may be open at a time in one connection.

@@ -217,7 +217,9 @@ pub(super) async fn connect(
     let addr = addr.ok_or_else(|| away("is not ready".to_owned()))?;
     // The errors of connections call every server a manager.
     let unreachable = |error| match error {
-        IdentityError::Connect { reason, .. } | IdentityError::Busy { reason, .. } => {
+        IdentityError::Connect { reason, .. }
+        | IdentityError::Busy { reason, .. }
+        | IdentityError::Late { reason, .. } => {
             away(format!("does not respond at {addr}: {reason}"))
         }
         other => away(format!("does not respond: {}", chain(&other))),

@@ -5,7 +5,8 @@ use super::{
     CONNECT_TIMEOUT, ControlListener, RelayHandler, Switchboard, chain,
     preamble::{self, Protocol},
 };
-use crate::{AdaptiveSemaphore, Members, Peer, tls::RAFT_ALPN};
+use crate::{AdaptiveSemaphore, Members, Peer, slowdown::MAX_TIMEOUT, tls::RAFT_ALPN};
+use rustix::net::{RecvFlags, recv};
 use rustls::{ServerConfig, pki_types::UnixTime, server::Acceptor};
 use shoal_model::Role;
 use std::{
@@ -95,7 +96,7 @@ impl ConnectionAcceptor {
                 max_wait: self.members.connect_timeout() / WAIT_DIVISOR,
             };
             handshakes.spawn(async move {
-                match timeout(CONNECT_TIMEOUT, pending.handshake(tcp)).await {
+                match timeout(MAX_TIMEOUT, pending.handshake(tcp)).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => {
                         tracing::info!(%addr, error = chain(&error), "TLS handshake failed");
@@ -124,7 +125,8 @@ struct PendingConnection {
 impl PendingConnection {
     async fn handshake(self, tcp: TcpStream) -> io::Result<()> {
         tcp.set_nodelay(true)?;
-        match preamble::peek(&tcp).await? {
+        // Only a client that has sent something gets the time that an overloaded node needs.
+        match timeout(CONNECT_TIMEOUT, preamble::peek(&tcp)).await?? {
             Protocol::Grpc => {}
             Protocol::CallBack => return self.switchboard.admit(tcp).await,
             Protocol::Relay => {
@@ -180,6 +182,10 @@ impl PendingConnection {
         hello: StartHandshake<TcpStream>,
         permit: T,
     ) -> io::Result<Connection> {
+        // A server that has fallen behind would otherwise spend its time on abandoned attempts.
+        if has_given_up(&hello.io) {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the client has given up"));
+        }
         let mut handshake = pin!(hello.into_stream(self.tls));
         let io = match timeout(MAX_PERMIT_TIME, handshake.as_mut()).await {
             Ok(done) => done?,
@@ -192,6 +198,11 @@ impl PendingConnection {
         let peer = Peer::new(self.addr, certificate, UnixTime::now()).map_err(io::Error::other)?;
         Ok(Connection { io, peer, _slot: self.slot })
     }
+}
+
+/// Whether the client has closed the connection after its first message.
+fn has_given_up(tcp: &TcpStream) -> bool {
+    matches!(recv(tcp, &mut [0_u8; 1][..], RecvFlags::PEEK), Ok((0, _)))
 }
 
 fn too_many_handshakes() -> io::Error {

@@ -160,9 +160,12 @@ async fn dial(
     let connector = TlsConnector::from(tls);
     let (first, spare) = open(&connector, &to, limit, read_buffer).await.map_err(|error| {
         let reason = chain(&error);
-        match is_closed(&error) {
-            true => IdentityError::Busy { addr, reason },
-            false => IdentityError::Connect { addr, reason },
+        if is_closed(&error) {
+            IdentityError::Busy { addr, reason }
+        } else if error.get_ref().is_some_and(|cause| cause.is::<LateHandshake>()) {
+            IdentityError::Late { addr, reason }
+        } else {
+            IdentityError::Connect { addr, reason }
         }
     })?;
     if let Some(keepalive_timeout) = keepalive_timeout {
@@ -227,19 +230,25 @@ async fn secure(
 ) -> io::Result<(TlsStream<BufReader<TcpStream>>, Duration)> {
     let spare = began.elapsed().min(MAX_ROUND_TRIP) * SPARE_ROUND_TRIPS;
     tcp.set_nodelay(true)?;
-    let handshake = async {
-        let name = ServerName::IpAddress(addr.ip().into());
-        let mut io = connector.connect(name, BufReader::with_capacity(read_buffer, tcp)).await?;
-        // The server verifies this side's certificate last, and then sends first (RFC 9113, 3.4). A
-        // client that waits for that receives the reason of a refusal; a client that writes first
-        // may only see a broken connection.
-        match io.fill_buf().await? {
-            [] => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it was closed")),
-            _ => Ok((io, spare)),
-        }
-    };
-    timeout_at(began + limit + spare, handshake).await.map_err(|_| no_answer(limit))?
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, LateHandshake);
+    let name = ServerName::IpAddress(addr.ip().into());
+    let handshake = connector.connect(name, BufReader::with_capacity(read_buffer, tcp));
+    let mut io = timeout_at(began + limit + spare, handshake).await.map_err(late)??;
+    // The server has responded, and both sides have paid for their signatures. A new attempt would
+    // only repeat that work.
+    let limit = limit.max(CONNECT_TIMEOUT);
+    // The server verifies this side's certificate last, and then sends first (RFC 9113, 3.4). A
+    // client that waits for that receives the reason of a refusal; a client that writes first
+    // may only see a broken connection.
+    match timeout(limit + spare, io.fill_buf()).await.map_err(late)?? {
+        [] => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it was closed")),
+        _ => Ok((io, spare)),
+    }
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("the port is open, but the TLS handshake timed out")]
+struct LateHandshake;
 
 /// Whether the peer closed the connection without a reason.
 fn is_closed(error: &io::Error) -> bool {

@@ -24,7 +24,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{
-    io::AsyncReadExt,
+    io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
     sync::{oneshot, watch},
     task::{JoinHandle, JoinSet},
@@ -409,7 +409,7 @@ async fn a_client_that_sends_nothing_or_no_tls_does_not_delay_others() {
         idle.push(TcpStream::connect(server.addr).await.unwrap());
     }
     let mut plain = TcpStream::connect(server.addr).await.unwrap();
-    tokio::io::AsyncWriteExt::write_all(&mut plain, b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+    plain.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
     let begun = Instant::now();
     let node = cluster.node(Role::Worker);
     leave(dial(&server, &cluster, Some(&node)).await.unwrap()).await.unwrap();
@@ -438,6 +438,63 @@ async fn unread_streams_block_no_other_call_on_their_connection() {
     let left = tokio::time::timeout(PATIENCE, leave(channel)).await;
     left.expect("the call waited behind logs").unwrap();
     assert!(logs.try_join_next().is_none(), "else they were read, and the test shows nothing");
+}
+
+fn anonymous(cluster: &TestCluster) -> Arc<rustls::ClientConfig> {
+    client_config(&cluster.ca.certificate().clone().into(), None).unwrap()
+}
+
+/// Moves the clock forward. It runs normally otherwise, because the sockets are real.
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::sleep(time).await;
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn an_open_port_without_a_handshake_is_late_and_a_closed_one_is_not() {
+    let tls = anonymous(&TestCluster::new());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    let client = tokio::spawn(connect_within(PATIENCE, None, addr, tls.clone()));
+    let (tcp, _) = listener.accept().await.unwrap();
+    tcp.peek(&mut [0]).await.unwrap();
+    skip(PATIENCE * 2).await;
+    assert!(matches!(client.await.unwrap(), Err(IdentityError::Late { .. })));
+    drop(listener);
+    assert!(matches!(connect(addr, tls).await, Err(IdentityError::Connect { .. })));
+}
+
+#[tokio::test]
+async fn a_handshake_that_makes_progress_outlasts_its_timeout() {
+    let cluster = TestCluster::new();
+    let tls = server_config(&cluster.node(Role::Manager)).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    let limit = Duration::from_secs(3_600);
+    let client = tokio::spawn(connect_within(limit, None, addr, anonymous(&cluster)));
+    let (tcp, _) = listener.accept().await.unwrap();
+    tcp.peek(&mut [0]).await.unwrap();
+    skip(limit * 3 / 4).await;
+    let mut stream = tokio_rustls::TlsAcceptor::from(tls).accept(tcp).await.unwrap();
+    skip(limit * 3 / 4).await;
+    let empty_settings_frame = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    stream.write_all(&empty_settings_frame).await.unwrap();
+    client.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_server_signs_nothing_for_a_client_that_has_given_up() {
+    let cluster = TestCluster::new();
+    let server = start(&cluster.node(Role::Manager)).await;
+    // These calls block, so the server runs only after the client has closed its side.
+    let mut tcp = std::net::TcpStream::connect(server.addr).unwrap();
+    let client = rustls::ClientConnection::new(anonymous(&cluster), server.addr.ip().into());
+    client.unwrap().write_tls(&mut tcp).unwrap();
+    tcp.shutdown(std::net::Shutdown::Write).unwrap();
+    tcp.set_nonblocking(true).unwrap();
+    let received = TcpStream::from_std(tcp).unwrap().read_to_end(&mut Vec::new()).await;
+    assert_eq!(received.unwrap(), 0);
 }
 
 #[tokio::test]
