@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{boxed, spawn};
 use shoal_identity::{
-    CLIENT_KEEPALIVE_TIMEOUT, NodeCertificate, connect_for_streams, connect_quietly, peer_config,
-    raft_client_config,
+    CLIENT_KEEPALIVE_TIMEOUT, IdentityError, NodeCertificate, Slowdown, connect_for_streams,
+    connect_quietly, peer_config, raft_client_config,
 };
 use shoal_rpc::{
     ManagersListRequest, RaftRequest, managers_client::ManagersClient, raft_append_reply::Answer,
@@ -29,6 +29,9 @@ use tonic::{Status, transport::Channel};
 /// Timeout for connecting to a manager, to which its round trips are added. The next attempt follows
 /// soon.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Late handshakes stretch that timeout. This is the limit for connections that users wait for.
+const MAX_CALL_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout for a Raft call. The store's own are shorter, and follow the size of the call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);
@@ -57,6 +60,8 @@ struct Peer {
     connections: BTreeMap<ChannelKind, Arc<Connection>>,
     /// When its last message or answer was received.
     last_received: Option<Instant>,
+    /// Shared with the tasks that open its connections.
+    slowdown: Arc<Mutex<Slowdown>>,
 }
 
 /// What a connection is for.
@@ -255,15 +260,30 @@ impl Peers {
 
     /// Checks that the manager answers at this address with its own certificate.
     pub(crate) async fn check_reachable(&self, node: &str, addr: SocketAddr) -> Result<(), String> {
-        self.open(ChannelKind::Control, node, addr).channel().await.map(drop)
+        self.open(ChannelKind::Control, node, addr, Arc::default()).channel().await.map(drop)
     }
 
     /// Begins to open a connection.
-    fn open(&self, kind: ChannelKind, node: &str, addr: SocketAddr) -> Connection {
+    fn open(
+        &self,
+        kind: ChannelKind,
+        node: &str,
+        addr: SocketAddr,
+        slowdown: Arc<Mutex<Slowdown>>,
+    ) -> Connection {
         let (own, node) = (self.credentials.borrow().clone(), node.to_owned());
         let (certificate, (result, opened)) = (Arc::clone(&own), watch::channel(None));
         let opening = async move {
-            result.send_replace(Some(connect(kind, &own, &node, addr).await));
+            let mut limit = slowdown.lock().stretch(CONNECT_TIMEOUT, Instant::now().into());
+            if kind != ChannelKind::Raft {
+                limit = limit.min(MAX_CALL_CONNECT_TIMEOUT);
+            }
+            let connected = connect(kind, &own, &node, addr, limit).await;
+            if let Err(IdentityError::Late { .. }) = connected {
+                tracing::debug!(node, ?limit, "the next handshake with the manager gets more time");
+                slowdown.lock().handle_delay(limit, Instant::now().into());
+            }
+            result.send_replace(Some(connected.map_err(|error| error.to_string())));
         };
         // A connection's tasks run on the runtime that opens it.
         match kind {
@@ -285,7 +305,7 @@ impl Peers {
                 connection.clone()
             }
             _ => {
-                let connection = Arc::new(self.open(kind, node, addr));
+                let connection = Arc::new(self.open(kind, node, addr, peer.slowdown.clone()));
                 peer.connections.insert(kind, connection.clone());
                 connection
             }
@@ -356,22 +376,19 @@ async fn connect(
     own: &NodeCertificate,
     node: &str,
     addr: SocketAddr,
-) -> Result<Channel, String> {
+    limit: Duration,
+) -> Result<Channel, IdentityError> {
     let tls = match kind {
         ChannelKind::Raft => raft_client_config(own, node),
         ChannelKind::Logs | ChannelKind::Control => peer_config(own, node),
-    };
-    let tls = tls.map_err(|e| e.to_string())?;
+    }?;
     let keepalive_timeout = Some(CLIENT_KEEPALIVE_TIMEOUT);
-    let connected = match kind {
-        ChannelKind::Logs => {
-            connect_for_streams(CONNECT_TIMEOUT, keepalive_timeout, addr.into(), tls).await
-        }
+    match kind {
+        ChannelKind::Logs => connect_for_streams(limit, keepalive_timeout, addr.into(), tls).await,
         ChannelKind::Raft | ChannelKind::Control => {
-            connect_quietly(CONNECT_TIMEOUT, keepalive_timeout, addr, tls).await
+            connect_quietly(limit, keepalive_timeout, addr, tls).await
         }
-    };
-    connected.map_err(|e| e.to_string())
+    }
 }
 
 fn transport_error(error: PeerError) -> TransportError {
