@@ -2,7 +2,7 @@
 use std::time::Duration;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 
 /// Returns when nothing was received for `timeout_now`, which may change meanwhile. Returns that
@@ -13,7 +13,13 @@ pub(crate) async fn no_answer(
 ) -> Duration {
     loop {
         let last = *last_received.borrow();
-        sleep_until(last + timeout_now()).await;
+        let deadline = last + timeout_now();
+        sleep_until(deadline).await;
+        if *last_received.borrow() != last {
+            continue;
+        }
+        // If this task ran late, so does the one that reads the manager's response.
+        sleep(deadline.elapsed().min(timeout_now())).await;
         let timeout_now = timeout_now();
         if *last_received.borrow() == last && last.elapsed() >= timeout_now {
             return timeout_now;
@@ -25,7 +31,7 @@ pub(crate) async fn no_answer(
 mod tests {
     use super::*;
     use std::sync::atomic::{AtomicU64, Ordering};
-    use tokio::time::{sleep, timeout};
+    use tokio::time::{advance, timeout};
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -57,5 +63,18 @@ mod tests {
         timeout_ms.store(300, Ordering::Relaxed);
         assert!(timeout(100 * MS, timed_out.as_mut()).await.is_err());
         assert_eq!(timed_out.await, 300 * MS);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_was_stalled_reads_its_messages_before_it_gives_up() {
+        let last_received = watch::Sender::new(Instant::now());
+        let mut timed_out = std::pin::pin!(no_answer(last_received.subscribe(), || 200 * MS));
+        assert!(timeout(10 * MS, timed_out.as_mut()).await.is_err());
+        advance(5_000 * MS).await;
+        assert!(timeout(100 * MS, timed_out.as_mut()).await.is_err());
+        let read = Instant::now();
+        last_received.send_replace(read);
+        timed_out.await;
+        assert_eq!(read.elapsed(), 200 * MS);
     }
 }

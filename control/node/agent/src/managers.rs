@@ -3,9 +3,11 @@
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
+use shoal_identity::Slowdown;
 use shoal_model::Role;
 use shoal_rpc::ManagersInfo;
 use std::{net::SocketAddr, path::Path, time::Duration};
+use tokio::time::Instant;
 
 /// File in the state directory with the managers' addresses.
 pub(crate) const MANAGERS_FILE: &str = "managers.json";
@@ -48,6 +50,24 @@ pub(crate) enum Attempt {
     Failed,
 }
 
+/// Result of connecting to a manager.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Handshake {
+    /// It took this much longer than the network needs.
+    Done(Duration),
+    /// The host accepted the connection, but this timeout expired.
+    Late(Duration),
+    /// The manager was not reached, or closed the connection.
+    Failed,
+}
+
+/// A session that ended because the leader sent nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Silence {
+    leader: SocketAddr,
+    timeout: Duration,
+}
+
 /// Known managers, and the order in which they are tried.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ManagerSelector {
@@ -62,6 +82,12 @@ pub(crate) struct ManagerSelector {
     pub(crate) round_trip: Duration,
     /// The network's part of it, without the time that the manager took.
     pub(crate) distance: Duration,
+    /// Stretches the timeouts for all managers, because the slow side may be this node.
+    pub(crate) slowdown: Slowdown,
+    /// Handshakes since a manager last responded.
+    failed_handshakes: usize,
+    /// How the last session ended, unless a connection has failed since.
+    silence: Option<Silence>,
 }
 
 impl ManagerSelector {
@@ -83,6 +109,9 @@ impl ManagerSelector {
             busy_attempts: 0,
             round_trip: Duration::ZERO,
             distance: Duration::ZERO,
+            slowdown: Slowdown::default(),
+            failed_handshakes: 0,
+            silence: None,
         }
     }
 
@@ -127,6 +156,7 @@ impl ManagerSelector {
 
     /// Notes the leader, and returns the managers.
     fn receive(&mut self, managers_info: &ManagersInfo) -> Vec<KnownManager> {
+        self.failed_handshakes = 0;
         self.leader = Some(managers_info.leader.clone()).filter(|leader| !leader.is_empty());
         let received = managers_info.managers.iter().filter_map(|m| {
             Some(KnownManager { id: m.node_id.clone(), addr: m.addr.parse().ok()? })
@@ -142,6 +172,52 @@ impl ManagerSelector {
         }
         self.managers = received;
         true
+    }
+
+    /// Adapts the timeouts. A late follower does not count while other managers respond, because
+    /// waiting for it would delay the search for the leader.
+    pub(crate) fn handle_handshake(
+        &mut self,
+        manager: SocketAddr,
+        result: Handshake,
+        now: Instant,
+    ) {
+        match result {
+            Handshake::Done(delay) => {
+                self.failed_handshakes = 0;
+                self.slowdown.handle_delay(delay, now);
+            }
+            Handshake::Late(timeout) => {
+                self.failed_handshakes += 1;
+                let leads = self.leader.is_some() && self.target() == Some(manager);
+                if leads || self.failed_handshakes >= self.managers.len() {
+                    tracing::debug!(%manager, ?timeout, "the next handshake gets more time");
+                    self.slowdown.handle_delay(timeout, now);
+                }
+            }
+            Handshake::Failed => {
+                self.failed_handshakes += 1;
+                self.silence = None;
+            }
+        }
+    }
+
+    /// Records that the leader has not responded to a heartbeat within `timeout`.
+    pub(crate) fn handle_silence(&mut self, leader: SocketAddr, timeout: Duration) {
+        self.silence = Some(Silence { leader, timeout });
+    }
+
+    /// Records a new session. If the silent leader still leads, it was only slow.
+    pub(crate) fn handle_session(&mut self, leader: SocketAddr, now: Instant) {
+        if let Some(silence) = self.silence.take()
+            && silence.leader == leader
+        {
+            tracing::debug!(
+                ?silence,
+                "the last session was ended too early; this one waits longer"
+            );
+            self.slowdown.handle_delay(silence.timeout, now);
+        }
     }
 
     /// Records the result of an attempt. Returns the delay before the next one, at most
@@ -176,12 +252,6 @@ impl ManagerSelector {
         let limit = if attempt == Attempt::Redirected { MAX_ELECTION_DELAY } else { max_delay };
         doubled.min(limit)
     }
-}
-
-/// A random delay between half of `pause` and all of it; `random` is from 0 to 1. The jitter keeps
-/// nodes from all connecting at once to a manager that returns.
-pub(crate) fn jittered(pause: Duration, random: f64) -> Duration {
-    pause.mul_f64(0.5 + random.clamp(0.0, 1.0) / 2.0)
 }
 
 /// Time until the next heartbeat. The jitter spreads nodes that connected together.
@@ -366,10 +436,51 @@ mod tests {
         assert_eq!([at(0.0), at(0.5), at(1.0)], [900, 1_000, 1_100]);
     }
 
+    const USUAL: Duration = Duration::from_secs(2);
+
+    /// Lets a handshake with this manager time out. Returns its timeout in seconds.
+    fn time_out(selector: &mut ManagerSelector, manager: u8, now: Instant) -> u64 {
+        let limit = selector.slowdown.stretch(USUAL, now);
+        selector.handle_handshake(addr(manager), Handshake::Late(limit), now);
+        limit.as_secs()
+    }
+
     #[test]
-    fn jitter_stays_within_half_and_whole() {
-        let pause = Duration::from_secs(8);
-        assert_eq!(jittered(pause, 0.0), Duration::from_secs(4));
-        assert_eq!(jittered(pause, 1.0), pause);
+    fn timeouts_grow_when_the_leader_or_all_managers_are_late() {
+        let now = Instant::now();
+        let mut selector = ManagerSelector::new(Vec::new(), &[1, 2, 3].map(addr));
+        let mut led = selector.clone();
+        assert_eq!([1, 2, 3, 1, 2].map(|n| time_out(&mut selector, n, now)), [2, 2, 2, 4, 8]);
+        led.update(&managers_info(&[1, 2, 3], "m2"));
+        assert_eq!([2, 2, 2].map(|n| time_out(&mut led, n, now)), [2, 4, 8]);
+    }
+
+    #[test]
+    fn dead_managers_and_one_frozen_follower_do_not_slow_the_search() {
+        let now = Instant::now();
+        let mut selector = ManagerSelector::new(Vec::new(), &[1, 2, 3].map(addr));
+        for manager in [1, 2, 3].repeat(10) {
+            selector.handle_handshake(addr(manager), Handshake::Failed, now);
+        }
+        for _ in 0..10 {
+            selector.handle_handshake(addr(1), Handshake::Done(Duration::ZERO), now);
+            selector.handle_handshake(addr(2), Handshake::Failed, now);
+            assert_eq!(time_out(&mut selector, 3, now), 2);
+        }
+    }
+
+    #[test]
+    fn a_session_gets_more_time_only_if_its_silent_leader_was_there_all_along() {
+        let now = Instant::now();
+        let next_timeout = |meanwhile: Handshake, next_leader: u8| {
+            let mut selector = ManagerSelector::new(Vec::new(), &[1, 2, 3].map(addr));
+            selector.handle_silence(addr(1), USUAL);
+            selector.handle_handshake(addr(2), meanwhile, now);
+            selector.handle_session(addr(next_leader), now);
+            selector.slowdown.stretch(USUAL, now).as_secs()
+        };
+        assert_eq!(next_timeout(Handshake::Done(Duration::ZERO), 1), 4);
+        assert_eq!(next_timeout(Handshake::Done(Duration::ZERO), 2), 2, "a failover");
+        assert_eq!(next_timeout(Handshake::Failed, 1), 2, "a partition");
     }
 }

@@ -11,6 +11,7 @@ mod subscriptions;
 pub use config::{DesiredTls, Farewell, SessionConfig};
 pub use handler::SessionHandler;
 
+use config::Connection;
 pub(crate) use config::{call_leader, notify_leave};
 use subscriptions::Subscriptions;
 
@@ -19,8 +20,9 @@ use crate::{
     managers::{self, Attempt},
 };
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use prost::Message;
-use shoal_common::{RepeatedErrors, boxed};
+use shoal_common::{Backoff, RepeatedErrors, boxed};
 use shoal_identity::{IdentityError, NodeCertificate, chain};
 use shoal_model::{NodeDescription, manager_timeout};
 use shoal_row_packing::RowUnpacker;
@@ -30,6 +32,7 @@ use shoal_rpc::{
     manager_message::Kind,
 };
 use std::{
+    collections::BTreeMap,
     net::SocketAddr,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -69,10 +72,9 @@ struct SessionTiming {
 }
 
 impl SessionTiming {
-    /// How long the manager may send nothing. It answers every heartbeat.
-    fn response_timeout(&self) -> Duration {
+    /// The longest time between two messages of a prompt manager. It answers every heartbeat.
+    fn longest_gap(&self) -> Duration {
         managers::heartbeat_delay(self.heartbeat_interval, 1.0)
-            + manager_timeout(self.max_retry_delay)
     }
 }
 
@@ -83,6 +85,8 @@ pub struct SessionState {
     pub connected: bool,
     /// Why the last session ended; empty when there is none.
     pub error: String,
+    /// Whether that error shows a manager with an open port that is too slow for a handshake.
+    pub is_overloaded: bool,
     /// Since when there has been no session, at most since the daemon started.
     pub disconnected_since: Option<SystemTime>,
 }
@@ -105,10 +109,14 @@ impl<B: SessionHandler> Session<B> {
         let timing = watch::Sender::new(INITIAL_TIMING);
         // Those of each manager since the last session.
         let mut errors = RepeatedErrors::default();
+        // Connections to managers that know no leader. A handshake for each of every node's
+        // attempts would take the CPU time that the election needs.
+        let mut kept = BTreeMap::new();
         loop {
             let Some(manager) = self.config.selector().target() else { return };
             let span = tracing::debug_span!("session", %manager);
-            let ended = self.run_once(manager, &mut assembler, &timing).instrument(span).await;
+            let ended =
+                self.run_once(manager, &mut kept, &mut assembler, &timing).instrument(span).await;
             let mut attempt = match self.state.borrow().connected {
                 true => Attempt::Connected,
                 false => Attempt::Failed,
@@ -130,32 +138,58 @@ impl<B: SessionHandler> Session<B> {
                     self.config.add_managers(&managers_info);
                     attempt = Attempt::Redirected;
                 }
+                let is_overloaded = matches!(
+                    error.downcast_ref(),
+                    Some(IdentityError::Busy { .. } | IdentityError::Late { .. })
+                );
                 let reason = chain(error.as_ref());
                 if attempt == Attempt::Redirected && self.config.selector().leader().is_some() {
                     tracing::debug!(%manager, reason, "sent on to the leader");
+                    let leader = self.config.selector().target();
+                    kept.retain(|addr, _| Some(*addr) == leader);
                 } else if errors.is_new(&manager.to_string(), &reason) {
                     tracing::warn!(%manager, "no session with the manager: {reason}");
                 }
                 self.state.send_modify(|state| {
                     state.connected = false;
                     state.error = reason;
+                    state.is_overloaded = is_overloaded;
                     state.disconnected_since.get_or_insert_with(SystemTime::now);
                 });
             }
+            if attempt != Attempt::Redirected {
+                kept.remove(&manager);
+            }
             let longest = timing.borrow().max_retry_delay;
             let pause = self.config.selector().retry_delay(attempt, longest);
-            sleep(managers::jittered(pause, rand::random())).await;
+            sleep(Backoff::jittered(pause, rand::random())).await;
         }
     }
 
+    /// Leaves its connection in `kept` if no session starts.
     async fn run_once(
         &self,
         manager: SocketAddr,
+        kept: &mut BTreeMap<SocketAddr, Connection>,
         assembler: &mut B::AssignmentAssembler,
         timing: &watch::Sender<SessionTiming>,
     ) -> Result<()> {
         let max_retry_delay = timing.borrow().max_retry_delay;
-        let channel = self.config.connect(manager, max_retry_delay).await?;
+        let first_message_timeout = self.config.stretch(FIRST_MESSAGE_TIMEOUT);
+        let mut accept_timeout = first_message_timeout;
+        kept.retain(|_, open| Arc::ptr_eq(&open.certificate, &self.config.certificate.borrow()));
+        let connection = match kept.remove(&manager) {
+            Some(connection) => {
+                self.config.use_round_trip_of(&connection);
+                // The manager may have died since, which must cost no more than a new connection.
+                accept_timeout = self.config.connect_timeout(max_retry_delay)
+                    + self.config.retransmission_time();
+                connection
+            }
+            None => self.config.connect(manager, max_retry_delay).await?,
+        };
+        let channel = connection.channel.clone();
+        kept.insert(manager, connection);
         let far = self.config.retransmission_time();
         self.config.describe_round_trip();
         let known = self.handler.begin(assembler);
@@ -180,15 +214,21 @@ impl<B: SessionHandler> Session<B> {
         tx.send(message(hello)).await?;
         let mut client =
             DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let opened = timeout(FIRST_MESSAGE_TIMEOUT, client.session(ReceiverStream::new(rx))).await;
+        let opened = timeout(accept_timeout, client.session(ReceiverStream::new(rx))).await;
         let mut incoming = opened.context("the manager did not respond")??.into_inner();
-        let first = timeout(FIRST_MESSAGE_TIMEOUT, incoming.message())
+        let first = timeout(first_message_timeout, incoming.message())
             .await
             .context("the manager accepted the session but sent nothing in time")??;
         let first = first.context("the manager closed the session")?;
         self.state.send_replace(SessionState { connected: true, ..SessionState::default() });
         tracing::debug!(%manager, "session started");
+        kept.clear();
+        self.config.selector().handle_session(manager, Instant::now());
         self.handler.reports().resend();
+        let stretched = || self.config.stretch(manager_timeout(timing.borrow().max_retry_delay));
+        // Only a message changes it, so other calls to a frozen leader cannot delay the failover.
+        let response_timeout = Mutex::new(stretched());
+        let max_silence = || timing.borrow().longest_gap() + *response_timeout.lock() + far;
         let last_received = watch::Sender::new(Instant::now());
         let (ask, asked) = watch::channel(Vec::new());
         let receive = async {
@@ -196,7 +236,10 @@ impl<B: SessionHandler> Session<B> {
             let mut subscriptions = Subscriptions::new(manager, max_retry_delay);
             let mut unpacker = RowUnpacker::default();
             while let Some(mut received) = next {
-                last_received.send_replace(Instant::now());
+                let gap = last_received.send_replace(Instant::now()).elapsed();
+                // One long pause of this node only doubles the timeout.
+                let delay = gap.saturating_sub(timing.borrow().longest_gap()).min(stretched());
+                self.config.selector().slowdown.handle_delay(delay, Instant::now());
                 self.state.send_modify(|_| {});
                 if let Some(Kind::Assignment(part)) = &mut received.kind
                     && !part.packed.is_empty()
@@ -213,6 +256,7 @@ impl<B: SessionHandler> Session<B> {
                             .await?;
                     }
                 }
+                *response_timeout.lock() = stretched();
                 // Time spent in the handler is not the manager's delay.
                 last_received.send_replace(Instant::now());
                 next = incoming.message().await?;
@@ -233,7 +277,8 @@ impl<B: SessionHandler> Session<B> {
             () = follow_bans => bail!("the daemon ends"),
             () = follow_http => bail!("the daemon ends"),
             () = report_traffic => bail!("the daemon ends"),
-            waited = no_answer(last_received.subscribe(), || timing.borrow().response_timeout() + far) => {
+            waited = no_answer(last_received.subscribe(), max_silence) => {
+                self.config.selector().handle_silence(manager, *response_timeout.lock());
                 bail!("the manager sent nothing for {waited:?}")
             }
         }

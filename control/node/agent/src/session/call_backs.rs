@@ -19,7 +19,8 @@ static ANSWERS: Semaphore = Semaphore::const_new(MAX_ANSWERS);
 #[boxed]
 impl CallBackBroker for SessionConfig {
     async fn request(&self, node_id: &str) -> io::Result<Rendezvous> {
-        let answer = find_and_call_leader(self, REQUEST_TIMEOUT, |mut leader| async move {
+        let limit = self.stretch(REQUEST_TIMEOUT);
+        let answer = find_and_call_leader(self, limit, |mut leader| async move {
             leader.request_call_back(CallBackRequest { node_id: node_id.to_owned() }).await
         });
         let answer = answer.await.map_err(io::Error::other)?;

@@ -1,11 +1,11 @@
 //! Configuration and shared state of a session, and connecting to a manager.
 use super::{INITIAL_TIMING, families::routable};
-use crate::managers::{self, Attempt, ManagerSelector};
+use crate::managers::{self, Attempt, Handshake, ManagerSelector};
 use anyhow::{Context, Result, bail};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
-use shoal_common::{boxed, spawn_blocking};
-use shoal_identity::{NodeCertificate, client_config, connect_measured};
+use shoal_common::{Backoff, boxed, spawn_blocking};
+use shoal_identity::{IdentityError, NodeCertificate, client_config, connect_measured};
 use shoal_model::{NodeDescription, Role};
 use shoal_rpc::{
     Announcement, LeaveRequest, ManagersInfo, announcement::News,
@@ -23,7 +23,7 @@ use tokio::{
 };
 use tonic::{Code, Response, Status, transport::Channel};
 
-/// Timeout for connecting to a manager. It is short because there may be others to try.
+/// Usual timeout for connecting to a manager. It is short because there may be others to try.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Round trips of connecting: TCP, TLS, and the manager's first bytes.
 const CONNECT_ROUND_TRIPS: u32 = 3;
@@ -65,6 +65,15 @@ pub struct SessionConfig {
     pub(crate) data_path_port: u16,
     /// The address that this node advertises, and the one at which it reaches its own manager.
     pub(crate) own_manager: Option<(SocketAddr, SocketAddr)>,
+}
+
+/// A connection to a manager.
+pub(super) struct Connection {
+    pub(super) channel: Channel,
+    /// The certificate that this node has shown.
+    pub(super) certificate: Arc<NodeCertificate>,
+    distance: Duration,
+    round_trip: Duration,
 }
 
 /// What the managers require of a node's TLS.
@@ -191,20 +200,49 @@ impl SessionConfig {
         own.map_or(manager, |(_, local)| local)
     }
 
+    /// Returns the `usual` timeout, or a longer one while managers respond late.
+    pub(crate) fn stretch(&self, usual: Duration) -> Duration {
+        self.selector().slowdown.stretch(usual, Instant::now())
+    }
+
+    pub(super) fn connect_timeout(&self, max_retry_delay: Duration) -> Duration {
+        self.stretch(CONNECT_TIMEOUT.max(max_retry_delay / 4))
+    }
+
     pub(super) async fn connect(
         &self,
         manager: SocketAddr,
         max_retry_delay: Duration,
-    ) -> Result<Channel> {
+    ) -> Result<Connection> {
         let certificate = self.certificate.borrow().clone();
         let tls = client_config(certificate.trust(), Some(&certificate))?;
-        let manager = self.dialed_addr(manager);
-        let limit = CONNECT_TIMEOUT.max(max_retry_delay / 4);
+        let limit = self.connect_timeout(max_retry_delay);
         let began = Instant::now();
-        let (channel, distance) = connect_measured(limit, manager, tls).await?;
-        self.selector().distance = distance.min(MAX_ROUND_TRIP);
-        self.selector().round_trip = (began.elapsed() / CONNECT_ROUND_TRIPS).min(MAX_ROUND_TRIP);
-        Ok(channel)
+        let connected = connect_measured(limit, self.dialed_addr(manager), tls).await;
+        let took = began.elapsed();
+        let handshake = match &connected {
+            Ok((_, distance)) => {
+                Handshake::Done(took.saturating_sub(*distance * CONNECT_ROUND_TRIPS).min(limit))
+            }
+            Err(IdentityError::Late { .. }) => Handshake::Late(limit),
+            Err(_) => Handshake::Failed,
+        };
+        self.selector().handle_handshake(manager, handshake, Instant::now());
+        let (channel, distance) = connected?;
+        let connection = Connection {
+            channel,
+            certificate,
+            distance: distance.min(MAX_ROUND_TRIP),
+            round_trip: (took / CONNECT_ROUND_TRIPS).min(MAX_ROUND_TRIP),
+        };
+        self.use_round_trip_of(&connection);
+        Ok(connection)
+    }
+
+    pub(super) fn use_round_trip_of(&self, connection: &Connection) {
+        let mut selector = self.selector();
+        selector.distance = connection.distance;
+        selector.round_trip = connection.round_trip;
     }
 
     /// Notes the last connection's round trip in the description, for the next leader. If the wait for
@@ -262,7 +300,8 @@ where
         loop {
             let manager = selector.target().context("no manager is known")?;
             let answer = async {
-                let channel = config.connect(manager, INITIAL_TIMING.max_retry_delay).await?;
+                let channel =
+                    config.connect(manager, INITIAL_TIMING.max_retry_delay).await?.channel;
                 anyhow::Ok(call(DispatcherClient::new(channel)).await?.into_inner())
             };
             let error = match answer.await {
@@ -282,7 +321,7 @@ where
                 _ => Attempt::Failed,
             };
             tracing::debug!(%manager, "the manager does not answer a call: {error:#}");
-            sleep(selector.retry_delay(attempt, limit)).await;
+            sleep(Backoff::jittered(selector.retry_delay(attempt, limit), rand::random())).await;
         }
     };
     timeout(limit + far, answered).await.context("no manager responded")?

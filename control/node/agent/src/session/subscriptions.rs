@@ -4,8 +4,8 @@
 //! They share a separate connection to the manager. It is opened for the first subscription and
 //! closed after the last. So a slow reader or a large log does not delay heartbeats and
 //! assignments.
-use super::SessionConfig;
-use shoal_common::spawn;
+use super::{SessionConfig, config::Connection};
+use shoal_common::{Backoff, spawn};
 use shoal_identity::MAX_STREAMS;
 use std::{
     collections::BTreeMap,
@@ -22,7 +22,7 @@ const MAX_SUBSCRIPTIONS: usize = MAX_STREAMS as usize;
 /// Most attempts to connect. A manager may be busy.
 const MAX_ATTEMPTS: u32 = 4;
 
-/// Delay after the first attempt. After the n-th it is n times as long.
+/// Delay after the first attempt. It doubles after each further one.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Running log subscriptions.
@@ -30,7 +30,7 @@ pub(super) struct Subscriptions {
     manager: SocketAddr,
     max_retry_delay: Duration,
     /// Shared by the running subscriptions; closed when the last one ends.
-    connection: Weak<OnceCell<Channel>>,
+    connection: Weak<OnceCell<Connection>>,
     running: BTreeMap<String, AbortHandle>,
 }
 
@@ -63,14 +63,15 @@ impl Subscriptions {
         let config = config.clone();
         let (manager, max_retry_delay) = (self.manager, self.max_retry_delay);
         let send = async move {
+            let mut backoff = Backoff::unlimited(RETRY_DELAY);
             for attempt in 1.. {
                 let connect = || config.connect(manager, max_retry_delay);
                 match connection.get_or_try_init(connect).await {
-                    Ok(channel) => return work(channel.clone()).await,
+                    Ok(open) => return work(open.channel.clone()).await,
                     Err(error) if attempt == MAX_ATTEMPTS => {
                         return tracing::warn!(%manager, "logs cannot be sent: {error:#}");
                     }
-                    Err(_) => sleep(RETRY_DELAY * attempt).await,
+                    Err(_) => sleep(backoff.advance_with_jitter()).await,
                 }
             }
         };
