@@ -6,15 +6,15 @@
 use crate::session::{SessionConfig, call_leader};
 use parking_lot::Mutex;
 use rustix::{process::setpriority_process, thread::gettid};
-use shoal_common::tick;
-use shoal_rpc::{Announcement, AnnouncementAck, announcement::News};
+use shoal_common::{Backoff, tick};
+use shoal_rpc::{Announcement, announcement::News, dispatcher_client::DispatcherClient};
 use std::{
     sync::{Arc, Weak},
     thread,
     time::Duration,
 };
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Response, Status};
+use tonic::{Response, Status, transport::Channel};
 
 /// How often the session's task shows that it runs.
 const TICK: Duration = Duration::from_millis(500);
@@ -30,6 +30,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The leader is searched for anew after this time, so that the pauses between attempts stay short.
 const ROUND: Duration = Duration::from_secs(8);
+/// How long an unused connection stays open. An overloaded daemon is held up again and again, and a
+/// handshake each time would add to the load.
+const LINGER: Duration = Duration::from_secs(10);
 /// Nice value of the thread. It has the weight of 28 ordinary ones.
 const PRIORITY: i32 = -15;
 
@@ -76,22 +79,48 @@ impl Pulse {
 async fn run(config: &SessionConfig, ran: &Weak<Mutex<Instant>>) {
     let is_needed =
         || ran.upgrade().is_some_and(|ran| (HELD_UP..MAX_HELD_UP).contains(&ran.lock().elapsed()));
+    let mut backoff = Backoff::new(RETRY, ANSWER_TIMEOUT);
+    let mut connection = None;
+    let mut last_used = Instant::now();
     while ran.strong_count() > 0 {
         if is_needed() {
-            let beats = call_leader(config, ROUND, |mut leader| async move {
-                while is_needed() {
-                    let beat = leader.announce(Announcement { news: News::Alive.into() });
-                    let answer = timeout(ANSWER_TIMEOUT, beat).await;
-                    answer.map_err(|_| Status::unavailable("no answer"))??;
+            let sent = match connection.take() {
+                Some(leader) => {
+                    beat(config, leader).await.map(Response::into_inner).map_err(Into::into)
+                }
+                None => {
+                    call_leader(config, config.stretch(ROUND), |leader| beat(config, leader)).await
+                }
+            };
+            match sent {
+                Ok(leader) => {
+                    connection = Some(leader);
+                    last_used = Instant::now();
+                    backoff.reset();
                     sleep(INTERVAL).await;
                 }
-                Ok(Response::new(AnnouncementAck {}))
-            });
-            if let Err(error) = beats.await {
-                tracing::debug!("heartbeats beside the session were interrupted: {error:#}");
+                Err(error) => {
+                    tracing::debug!("heartbeats beside the session were interrupted: {error:#}");
+                    sleep(backoff.advance_with_jitter()).await;
+                }
             }
+            continue;
+        }
+        if last_used.elapsed() > LINGER {
+            connection = None;
         }
         let until_held_up = ran.upgrade().and_then(|ran| HELD_UP.checked_sub(ran.lock().elapsed()));
         sleep(until_held_up.unwrap_or(RETRY)).await;
     }
+}
+
+/// Sends one heartbeat, and returns the connection for the next.
+async fn beat(
+    config: &SessionConfig,
+    mut leader: DispatcherClient<Channel>,
+) -> Result<Response<DispatcherClient<Channel>>, Status> {
+    let sent = leader.announce(Announcement { news: News::Alive.into() });
+    let answer = timeout(config.stretch(ANSWER_TIMEOUT), sent).await;
+    answer.map_err(|_| Status::unavailable("no answer"))??;
+    Ok(Response::new(leader))
 }
