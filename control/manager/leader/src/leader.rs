@@ -24,6 +24,7 @@
 //! proxy in [`crate::http`].
 
 pub(crate) mod format;
+mod lateness;
 mod moves;
 pub(crate) mod polls;
 pub(crate) mod raft_members;

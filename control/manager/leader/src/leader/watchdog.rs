@@ -1,5 +1,8 @@
 //! Measures how long each node has been silent, and stores what follows from that ([`Clocks`]).
-use super::tunnels::TunnelChecks;
+use super::{
+    lateness::{Census, Lateness},
+    tunnels::TunnelChecks,
+};
 use crate::{
     clock::Uptime,
     edit,
@@ -55,6 +58,7 @@ pub(crate) struct Heartbeats {
     /// Nodes have until this time to connect to a new leader.
     return_deadline: Timestamp,
     returns: Mutex<Returns>,
+    lateness: Mutex<Lateness>,
 }
 
 /// The nodes that a new leader waits for. A slow leader turns them away for longer than any estimate,
@@ -82,18 +86,24 @@ impl Heartbeats {
     pub(crate) fn new(uptime: Uptime, time_to_return: Duration) -> Heartbeats {
         let return_deadline = uptime.now().after(time_to_return);
         let (last, tunnels, returns) = Default::default();
-        Heartbeats { uptime, last, tunnels, return_deadline, returns }
+        Heartbeats { uptime, last, tunnels, return_deadline, returns, lateness: Mutex::default() }
     }
 
     /// Records that the node has sent a message.
     pub(crate) fn received(&self, node: &str) {
         let now = self.uptime.now();
-        self.set(node, now);
+        let mut previous = self.set(node, now);
         let mut returns = self.returns.lock();
         returns.again.remove(node);
         returns.unheard.remove(node);
         if returns.awaited.remove(node) {
             returns.latest = Some(now);
+            // The arrivals of other nodes have moved its time forward.
+            previous = Some(self.return_deadline);
+        }
+        drop(returns);
+        if let Some(previous) = previous {
+            self.lateness.lock().handle_message(node, now.since(previous), now);
         }
     }
 
@@ -176,11 +186,28 @@ impl Heartbeats {
         silent.collect()
     }
 
-    fn set(&self, node: &str, at: Timestamp) {
+    /// The extra time that nodes get because many are late. Call it once in each round.
+    fn common_allowance(&self, state: &State) -> Duration {
+        let now = self.uptime.now();
+        let last = self.last.lock();
+        let mut lateness = self.lateness.lock();
+        lateness.interval = Clocks::of(state).heartbeat;
+        let mut census = Census::default();
+        for (id, heard) in last.iter() {
+            if state.nodes.get(id).is_some_and(|node| node.status.state != NodeState::Down) {
+                census.nodes += 1;
+                census.late += usize::from(lateness.is_late(id, now.since(*heard)));
+            }
+        }
+        lateness.handle_round(census, now)
+    }
+
+    /// Returns the time that it replaces.
+    fn set(&self, node: &str, at: Timestamp) -> Option<Timestamp> {
         let mut last = self.last.lock();
         match last.get_mut(node) {
-            Some(present) => *present = at,
-            None => drop(last.insert(node.to_owned(), at)),
+            Some(present) => Some(std::mem::replace(present, at)),
+            None => last.insert(node.to_owned(), at),
         }
     }
 
@@ -221,6 +248,8 @@ impl Watchdog {
                 heartbeats.restart_all();
                 continue;
             }
+            let common = self.store.read(|state| heartbeats.common_allowance(state));
+            let allowance = allowance.max(common);
             self.store.read(|state| {
                 checks.ask(heartbeats.silent(state, allowance).into_iter().map(|(node, _)| node));
             });
@@ -232,7 +261,10 @@ impl Watchdog {
     /// Stores which nodes are down and which are lost, and whose supervisors follow, in one proposal
     /// where possible. The daemon of a node that is down has no session.
     async fn judge(&self, allowance: Duration) {
+        let began = self.heartbeats.uptime.now();
         let judged = edit::all(&self.store, |state| {
+            // The allowance does not cover a stall during the wait for the store.
+            let allowance = allowance + self.heartbeats.uptime.now().since(began);
             let (clocks, silent) = (Clocks::of(state), self.heartbeats.silent(state, allowance));
             let changes = silent.into_iter().filter_map(|(before, silence)| {
                 let node = clocks.judge(before, silence)?;
@@ -361,6 +393,27 @@ mod tests {
             assert!(state.nodes.values().all(|node| node.status.state == NodeState::Down));
             assert_eq!(state.version, before + 1);
         });
+    }
+
+    #[tokio::test]
+    async fn nodes_that_are_late_together_stay_ready_while_a_dead_one_is_still_found() {
+        let (_dir, store) = new_store().await;
+        let nodes: Vec<String> = (0..100).map(|number| format!("n{number}")).collect();
+        let put = |id: &String| Change::Put(Object::Node(Box::new(testing::node(id))));
+        store.propose(nodes.iter().map(put).collect()).await.unwrap();
+        let watchdog = watchdog(&store);
+        let heartbeats = &watchdog.heartbeats;
+        let down_after_round = async || {
+            watchdog.judge(store.read(|state| heartbeats.common_allowance(state))).await;
+            let is_down = |node: &&Node| node.status.state == NodeState::Down;
+            store.read(|state| state.nodes.values().filter(is_down).count())
+        };
+        nodes.iter().for_each(|node| heartbeats.set_unresponsive_for(node, Duration::from_secs(9)));
+        assert_eq!(down_after_round().await, 0);
+        nodes[2..].iter().for_each(|node| heartbeats.received(node));
+        heartbeats.set_unresponsive_for("n0", Duration::from_secs(44));
+        heartbeats.set_unresponsive_for("n1", Duration::from_secs(64));
+        assert_eq!(down_after_round().await, 1);
     }
 
     #[tokio::test]
