@@ -193,7 +193,7 @@ async fn start(
     if let Some(id) = previous_leader
         && let Some(time) = shared.peers.unresponsive_for(&id)
     {
-        heartbeats.set_unresponsive_for(&id, time);
+        heartbeats.handle_previous_leader(&id, time);
     }
     let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
     let (heartbeats, sessions) = (Arc::new(heartbeats), Arc::<Sessions>::default());

@@ -31,6 +31,9 @@ pub(crate) const MANAGER_JOINS: &str = "the node's manager is being prepared";
 /// missed only after that.
 const FIRST_HELLO_WAIT: Duration = Duration::from_secs(5);
 
+/// If there was no leader for longer, this manager may have been cut off itself.
+const MAX_ELECTION_TIME: Duration = Duration::from_secs(5);
+
 /// Number of steps in which a heartbeat may be delayed: the connection's task, the session's task,
 /// and the network. Each of the tasks may run as late as the watchdog.
 const DELAYED_STEPS: u32 = 3;
@@ -112,9 +115,15 @@ impl Heartbeats {
         self.set(node, self.uptime.now().after(FIRST_HELLO_WAIT));
     }
 
-    /// Records how long the node has been unresponsive, as seen by the connections between
-    /// managers.
-    pub(crate) fn set_unresponsive_for(&self, node: &str, time: Duration) {
+    /// Records how long the previous leader has been silent on the connections between managers.
+    /// After a time without a quorum, it gets as long to return as any other node.
+    pub(crate) fn handle_previous_leader(&self, node: &str, silence: Duration) {
+        if silence <= MAX_ELECTION_TIME {
+            self.set_unresponsive_for(node, silence);
+        }
+    }
+
+    fn set_unresponsive_for(&self, node: &str, time: Duration) {
         self.returns.lock().awaited.remove(node);
         self.set(node, earlier(self.uptime.now(), time));
     }
@@ -517,5 +526,15 @@ mod tests {
     fn subtracting_saturates_at_the_earliest_time() {
         assert_eq!(earlier(Timestamp(5), Duration::from_nanos(3)), Timestamp(2));
         assert_eq!(earlier(Timestamp(i64::MIN + 1), Duration::from_secs(9)), Timestamp(i64::MIN));
+    }
+
+    #[test]
+    fn time_without_a_quorum_does_not_count_against_the_previous_leader() {
+        let heartbeats = Heartbeats::new(Uptime::start(), Duration::from_secs(3_600));
+        heartbeats.expect_return("n", Duration::ZERO);
+        heartbeats.handle_previous_leader("n", Duration::from_secs(30));
+        assert_eq!(heartbeats.last.lock()["n"], heartbeats.return_deadline);
+        heartbeats.handle_previous_leader("n", Duration::from_secs(1));
+        assert!(heartbeats.last.lock()["n"] < heartbeats.uptime.now());
     }
 }
