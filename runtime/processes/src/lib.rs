@@ -4,10 +4,12 @@
 
 mod channel;
 pub mod descriptors;
+mod hang;
 pub mod log;
 mod process;
 mod start;
 
 pub use channel::Channel;
+pub use hang::{HangDetector, unless_hung};
 pub use process::Process;
 pub use start::{Exit, StartLimit, Starting, Startup, spawn_detached};

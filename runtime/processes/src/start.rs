@@ -1,5 +1,5 @@
 //! Starts a process that keeps running after its parent has exited.
-use crate::Process;
+use crate::{HangDetector, Process};
 use rustix::process::Pid;
 use std::{
     fs::{self, File},
@@ -46,7 +46,7 @@ pub struct Exit {
     pub last_line: String,
 }
 
-/// When a process that is not ready counts as hanging.
+/// When a process that is not ready counts as hanging. A starved process gets longer.
 #[derive(Clone, Copy, Debug)]
 pub enum StartLimit {
     /// After this many attempts to connect. A pause of the whole machine costs only one.
@@ -93,7 +93,8 @@ impl Starting {
         pause: Duration,
         mut connect: impl FnMut() -> F,
     ) -> io::Result<Startup<T>> {
-        let started = Instant::now();
+        let mut detector = HangDetector::new(1);
+        let mut started = Instant::now();
         let mut attempts = 0;
         loop {
             let is_late = match limit {
@@ -101,8 +102,12 @@ impl Starting {
                 StartLimit::Time(longest) => started.elapsed() >= longest,
             };
             if is_late {
-                self.process.kill().await;
-                return Ok(Startup::Hung);
+                if detector.handle_timeout(self.process.pid()) {
+                    self.process.kill().await;
+                    return Ok(Startup::Hung);
+                }
+                started = Instant::now();
+                attempts = 0;
             }
             if let Some(connection) = connect().await {
                 return Ok(Startup::Ready(connection));

@@ -3,19 +3,17 @@
 use futures_util::{FutureExt as _, future::BoxFuture};
 use shoal_common::tick;
 use shoal_net::{NetClient, NetClientError, NetStatus, NetTable};
-use shoal_processes::{Exit, Process, StartLimit, Starting, Startup, log::remote};
+use shoal_processes::{
+    Exit, HangDetector, Process, StartLimit, Starting, Startup, log::remote, unless_hung,
+};
 use std::{
     ffi::OsString,
     io,
     path::{Path, PathBuf},
     process::Command,
-    sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
-use tokio::{
-    sync::Mutex,
-    time::{Instant, sleep},
-};
+use tokio::{sync::Mutex, time::sleep};
 
 /// Number of polls within which a started process must listen on its socket. On a busy machine, as
 /// when many containers start, that takes seconds. A process that ends is noticed at once.
@@ -32,15 +30,11 @@ const END_PAUSE: Duration = Duration::from_millis(5);
 /// of it then hangs and would not recover.
 const MAX_TIMEOUTS: u32 = 3;
 
-/// How often the process is pinged, and how long it may take to answer. A working process answers
-/// at once, unless it gets no CPU time.
+/// How often the process is pinged. A working process answers at once, unless it gets no CPU time.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// The process is killed after this number of consecutive pings without an answer. While it does
-/// not answer, it forwards no packets and answers no DNS queries.
-const MAX_UNANSWERED: u32 = 5;
-/// Timeout for a process's first answer. A process that replaces another answers when the
-/// replacement is complete.
-const FIRST_ANSWER: Duration = Duration::from_secs(5);
+/// The process is killed if it hangs for so many seconds. Meanwhile it forwards no packets and
+/// answers no DNS queries.
+const HANG_SECONDS: u32 = 5;
 
 /// Flag with the run-time directory of the process.
 pub(crate) const RUNTIME: &str = "--runtime";
@@ -64,12 +58,16 @@ pub(crate) struct NetSupervisor {
     command: NetCommand,
     client: Mutex<Option<NetClient>>,
     /// Requests that timed out since the last answer.
-    timeouts: AtomicU32,
+    timeouts: parking_lot::Mutex<HangDetector>,
 }
 
 impl NetSupervisor {
     pub(crate) fn new(command: NetCommand) -> NetSupervisor {
-        NetSupervisor { command, client: Mutex::new(None), timeouts: AtomicU32::new(0) }
+        NetSupervisor {
+            command,
+            client: Mutex::new(None),
+            timeouts: HangDetector::new(MAX_TIMEOUTS).into(),
+        }
     }
 
     /// Replaces the table. Starts the process if it does not run.
@@ -127,21 +125,23 @@ impl NetSupervisor {
     /// Kills the process after [`MAX_TIMEOUTS`] requests without an answer. The next request starts
     /// another.
     fn count_timeouts(&self, client: &NetClient, timed_out: bool) {
-        if !timed_out {
-            return self.timeouts.store(0, Ordering::Relaxed);
-        }
-        if self.timeouts.fetch_add(1, Ordering::Relaxed) + 1 >= MAX_TIMEOUTS {
+        let mut timeouts = self.timeouts.lock();
+        if timed_out {
+            if !timeouts.handle_timeout(client.process().pid()) {
+                return;
+            }
             kill(client.process());
-            self.timeouts.store(0, Ordering::Relaxed);
         }
+        *timeouts = HangDetector::new(MAX_TIMEOUTS);
     }
 
     /// Pings the process and kills it when it hangs. The next request starts another. Never
     /// returns.
     pub(crate) async fn watch(&self) {
         loop {
+            // A process that replaces another answers only when the replacement is complete.
             if let Ok(mut client) = self.connect().await
-                && client.ping(FIRST_ANSWER).await.is_ok()
+                && ping(&mut client).await.is_ok()
                 && hangs(&mut client).await
             {
                 kill(client.process());
@@ -205,7 +205,7 @@ impl NetSupervisor {
     /// killed first.
     async fn find(&self, mut lost: Option<u32>) -> Option<NetClient> {
         if let Ok(mut client) = NetClient::connect(&self.command.socket).await {
-            match client.ping(FIRST_ANSWER).await {
+            match ping(&mut client).await {
                 Ok(()) => return Some(client),
                 Err(NetClientError::Timeout) => kill(client.process()),
                 Err(_) => {} // it has just ended
@@ -246,23 +246,19 @@ impl NetSupervisor {
 
 /// Pings the process until it ends (`false`) or hangs (`true`).
 async fn hangs(client: &mut NetClient) -> bool {
-    let mut unanswered = 0;
-    while unanswered < MAX_UNANSWERED {
-        let next = Instant::now() + PING_INTERVAL;
-        match client.ping(PING_INTERVAL).await {
-            Ok(()) => {
-                unanswered = 0;
-                tick(PING_INTERVAL).await;
-            }
-            // The daemon itself was delayed, so `shoal net` may have been delayed for the same
-            // reason. This ping does not count. Earlier ones do, or a process that hangs would stay
-            // for as long as the machine is busy.
-            Err(NetClientError::Timeout) if next.elapsed() > PING_INTERVAL => {}
-            Err(NetClientError::Timeout) => unanswered += 1,
-            Err(_) => return false,
+    loop {
+        match ping(client).await {
+            Ok(()) => tick(PING_INTERVAL).await,
+            Err(error) => return matches!(error, NetClientError::Timeout),
         }
     }
-    true
+}
+
+/// Sends one ping, and waits for as long as the process does not hang. A late answer counts.
+async fn ping(client: &mut NetClient) -> Result<(), NetClientError> {
+    let pid = client.process().pid();
+    let answer = unless_hung(pid, HANG_SECONDS, client.ping(Duration::MAX)).await;
+    answer.ok_or(NetClientError::Timeout)?
 }
 
 fn kill(process: &Process) {
@@ -321,6 +317,7 @@ mod tests {
         os::unix::{net::UnixListener, process::parent_id},
         thread,
     };
+    use tokio::time::Instant;
 
     fn socket(process: u32) -> PathBuf {
         env::temp_dir().join(format!("shoal-supervisor-{process}.sock"))

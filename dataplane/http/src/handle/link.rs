@@ -1,7 +1,9 @@
 //! The daemon's connection to one process, and what that process has been sent.
 use super::{Launch, State, Status};
 use crate::protocol::{Change, MAX_MESSAGE, Reply, Request, first_socket};
-use shoal_processes::{Channel, Exit, Process, StartLimit, Starting, Startup, descriptors, log};
+use shoal_processes::{
+    Channel, Exit, Process, StartLimit, Starting, Startup, descriptors, log, unless_hung,
+};
 use std::{
     io,
     os::{
@@ -12,10 +14,9 @@ use std::{
     process::Command,
     time::Duration,
 };
-use tokio::{net::UnixStream, time::timeout};
+use tokio::net::UnixStream;
 
-/// A process hangs if it gives no answer for so many seconds. They are counted one by one, so that a
-/// pause of the whole machine is only one of them.
+/// A process hangs if it gives no answer for so many seconds.
 const HANG_SECONDS: u32 = 10;
 /// The same for a change, which may have thousands of keys.
 const CHANGE_SECONDS: u32 = 30;
@@ -155,21 +156,19 @@ impl Link {
         }
         let is_change = matches!(request, Request::Apply { entries: Some(_), .. });
         let channel = &mut self.channel;
-        let mut reply = std::pin::pin!(async {
+        let reply = async {
             channel.send(request).await?;
             // One message for each file, as released versions expect.
             for file in files {
                 descriptors::send(channel.stream(), &[file.as_fd()]).await?;
             }
             io::Result::Ok(channel.receive::<Reply>().await??)
-        });
-        for _ in 0..if is_change { CHANGE_SECONDS } else { HANG_SECONDS } {
-            if let Ok(reply) = timeout(Duration::from_secs(1), &mut reply).await {
-                self.is_broken = reply.is_err();
-                return reply;
-            }
-        }
-        Err(io::Error::new(io::ErrorKind::TimedOut, "it hangs"))
+        };
+        let seconds = if is_change { CHANGE_SECONDS } else { HANG_SECONDS };
+        let reply = unless_hung(self.process.pid(), seconds, reply).await;
+        let reply = reply.ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "it hangs"))?;
+        self.is_broken = reply.is_err();
+        reply
     }
 
     /// The process accepts no more connections after this.
