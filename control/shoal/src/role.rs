@@ -13,6 +13,7 @@ use crate::membership::{Host, Member};
 use anyhow::{Context, Result, bail};
 use renewal::{Renewal, is_valid};
 use shoal_agent::{DesiredTls, renew};
+use shoal_common::Backoff;
 use shoal_identity::{
     CertificateDir, Dialer, KeyLock, NodeCertificate, RelayHandler, Trust, chain,
 };
@@ -32,11 +33,10 @@ use tokio::time::sleep;
 /// Delay between two checks of the unlock key.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Delay after an error.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-
-/// A failed manager part is restarted after growing delays of up to so many times [`RETRY_DELAY`].
-const MAX_RETRY_FACTOR: u32 = 10;
+/// First and longest delay after an error. A disk may be full for days, and in a root rotation all
+/// nodes ask the leader at once.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+const MAX_RETRY: Duration = Duration::from_secs(10);
 
 /// Longest time between two checks of all requirements.
 const MAX_SLEEP: Duration = Duration::from_secs(600);
@@ -85,7 +85,7 @@ pub(crate) async fn run(member: Arc<Member>, context: RoleContext) {
     let mut renewal = Renewal::new();
     // Versions of the last renewal request and of the last roots that were handled.
     let (mut handled_renewals, mut handled_roots) = (0, 0);
-    let mut failures: u32 = 0;
+    let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
     loop {
         let wanted = *roles.borrow_and_update();
         let tls = tls_updates.borrow_and_update().clone();
@@ -106,16 +106,11 @@ pub(crate) async fn run(member: Arc<Member>, context: RoleContext) {
                     "cannot apply the role or certificate that the swarm requires of this node; \
                      trying again: {error:#}"
                 );
-                // The delay grows, as a disk may be full for days.
-                failures += 1;
-                let may_last = manager_failed(&member)
-                    || member.start_error().is_some()
-                    || member.join_error().is_some();
-                if may_last { RETRY_DELAY * failures.min(MAX_RETRY_FACTOR) } else { RETRY_DELAY }
+                backoff.advance_with_jitter()
             }
         };
         if applied.is_ok() {
-            failures = 0;
+            backoff.reset();
         }
         let certificate = member.certificate.borrow().clone();
         tokio::select! {
@@ -136,10 +131,6 @@ async fn manager_fails(member: &Member) {
         Some(manager) => manager.failed().await,
         None => std::future::pending().await,
     }
-}
-
-fn manager_failed(member: &Member) -> bool {
-    member.manager().is_some_and(|manager| manager.failure().is_some())
 }
 
 /// Returns when the cluster's unlock key differs from this member's. Uses the present manager part,

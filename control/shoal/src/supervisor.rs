@@ -18,7 +18,7 @@ use crate::{
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use shoal_agent::{Follower, FollowerConfig, uplink};
-use shoal_common::{RepeatedErrors, spawn_blocking};
+use shoal_common::{Backoff, RepeatedErrors, spawn_blocking};
 use shoal_floating_addresses::{Contact, Holder};
 use shoal_identity::{CallBackBroker, CertificateDir, Dialer};
 use shoal_network::{ClusterSettings, NodePlane, OwnNetworks};
@@ -28,8 +28,9 @@ use turn::{Stamp, Turn};
 
 /// A daemon that is restarted at once needs nobody in between.
 const DELAY: Duration = Duration::from_millis(500);
-/// Pause after a failed attempt to take over.
-const RETRY: Duration = Duration::from_secs(1);
+/// First and longest pause after a failed attempt to take over.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+const MAX_RETRY: Duration = Duration::from_secs(8);
 /// Time to prepare the load balancer for a daemon of an earlier version, which does not wait.
 const LAST_STEP: Duration = Duration::from_millis(50);
 
@@ -82,6 +83,7 @@ async fn stand_in(arguments: &DaemonArguments, turn: Turn) -> Result<()> {
     });
     keep_leases(arguments);
     let errors = RepeatedErrors::default();
+    let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
     let _tasks = loop {
         match start(arguments, &plane).await.map_err(|error| format!("{error:#}")) {
             Ok(tasks) => break tasks,
@@ -90,7 +92,7 @@ async fn stand_in(arguments: &DaemonArguments, turn: Turn) -> Result<()> {
             }
             Err(_) => {}
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(backoff.advance_with_jitter()).await;
     };
     tracing::info!("no daemon runs; the supervisor has the data plane");
     std::future::pending().await

@@ -90,7 +90,7 @@ impl Fetch {
                 %failure,
                 "the download of a layer was interrupted; resuming it"
             );
-            let wait = backoff.advance();
+            let wait = backoff.advance_with_jitter();
             progress(Step::of(id, format!("Retrying in {} seconds", wait.as_secs().max(1))));
             sleep(wait).await;
         }

@@ -160,7 +160,7 @@ impl Session {
                 Err(refused) => refused,
             };
             let pause = match &refused {
-                RegistryError::Server { .. } => backoff.delay(),
+                RegistryError::Server { .. } => backoff.advance_with_jitter(),
                 RegistryError::RateLimited { retry: Some(retry), .. } => *retry,
                 _ => return Err(refused),
             };
@@ -168,7 +168,6 @@ impl Session {
                 return Err(refused);
             }
             sleep(pause).await;
-            backoff.advance();
         }
         unreachable!("the last attempt returns")
     }

@@ -1,26 +1,29 @@
 //! The cluster's bans, on a node: it follows the leader's list, and asks the leader for changes.
 use crate::session::{SessionConfig, call_leader};
 use anyhow::Result;
-use shoal_common::spawn_blocking;
+use shoal_common::{Backoff, spawn_blocking};
 use shoal_model::{
     BanChange, BanOutcome, BanRequest, BanUpdate, ControlError, ErrorKind, Timestamp,
 };
 use shoal_network::Bans;
 use shoal_rpc::{ChangeBansRequest, WatchBansRequest, dispatcher_client::DispatcherClient};
 use std::{future::pending, mem, sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, transport::Channel};
 
 /// How long the managers may take for a change: an election, and a slow disk.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change may take to be in force on this node, before the user is warned.
 const IN_FORCE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after the stream has ended while the session lasts.
-const RETRY: Duration = Duration::from_millis(250);
+/// First and longest pause after the stream has ended while the session lasts.
+const FIRST_RETRY: Duration = Duration::from_millis(250);
+const MAX_RETRY: Duration = Duration::from_secs(8);
 
 /// Keeps the node's copy up to date while the session lasts. Never returns.
 pub(crate) async fn follow(bans: Arc<Bans>, channel: Channel) {
+    let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
     loop {
+        let began = Instant::now();
         match receive(&bans, channel.clone()).await {
             Err(error) if error.downcast_ref().is_some_and(is_of_earlier_version) => {
                 pending().await
@@ -28,7 +31,10 @@ pub(crate) async fn follow(bans: Arc<Bans>, channel: Channel) {
             Err(error) => tracing::debug!("the leader sends no bans: {error:#}"),
             Ok(()) => {}
         }
-        sleep(RETRY).await;
+        if began.elapsed() > MAX_RETRY {
+            backoff.reset();
+        }
+        sleep(backoff.advance_with_jitter()).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! What the leader gives the HTTP proxy. The node keeps a copy on its disk, with the certificates' keys, so
 //! that it serves HTTPS after a boot without a leader.
 use anyhow::Result;
-use shoal_common::{Durability, JsonFile, OnDamage, replace_file, spawn_blocking};
+use shoal_common::{Backoff, Durability, JsonFile, OnDamage, replace_file, spawn_blocking};
 use shoal_network::{Plane, ProxyReport};
 use shoal_routes::{Entries, Entry};
 use shoal_rpc::{FollowHttpRequest, HttpEntries, dispatcher_client::DispatcherClient};
@@ -22,6 +22,8 @@ use zeroize::Zeroizing;
 /// In the directory of the cluster's state.
 pub(crate) const DIRECTORY: &str = "http";
 const FILE: &str = "entries.json";
+/// Longest pause after a failed request. The next one makes the leader send all routes again.
+const MAX_RETRY: Duration = Duration::from_secs(8);
 /// Largest answer, bytes. A route with its certificate has about 5 KiB.
 const MAX_MESSAGE: usize = 256 << 20;
 /// Pause after a failed question, and between two writes of the file.
@@ -86,6 +88,7 @@ impl HttpCopy {
         let (mut report, mut known) = (self.plane.proxy_report(), (0, 0));
         let session = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
         let mut number = 0;
+        let mut backoff = Backoff::new(PAUSE, MAX_RETRY);
         loop {
             let wanted = report.wait_for(|report| report.is_wanted == Some(true)).await;
             let Ok(now) = wanted.map(|report| report.clone()) else {
@@ -99,10 +102,13 @@ impl HttpCopy {
             };
             let taken = async { self.take(answer?.into_inner()).await };
             known = match taken.await {
-                Ok(known) => known,
+                Ok(known) => {
+                    backoff.reset();
+                    known
+                }
                 Err(error) => {
                     tracing::debug!("the leader sends no routes: {error:#}");
-                    sleep(PAUSE).await;
+                    sleep(backoff.advance_with_jitter()).await;
                     (0, 0)
                 }
             };

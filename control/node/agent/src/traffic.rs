@@ -4,7 +4,7 @@ mod calls;
 
 use crate::{bans::is_of_earlier_version, container::task_of, runner::RunnerContext};
 use prost::Message as _;
-use shoal_common::tick;
+use shoal_common::{Backoff, tick};
 use shoal_model::{NodeAssignment, SCALE_CPU_LABEL};
 use shoal_network::SleeperWatch;
 use shoal_routes::{ServiceTraffic, Traffic};
@@ -28,8 +28,9 @@ const CPU_PERIOD: Duration = Duration::from_secs(2);
 const GAP_PERIOD: Duration = Duration::from_secs(1);
 /// Keeps floods to many sleeping services well below the rate of reports that the leader accepts.
 const CONNECTIONS_PAUSE: Duration = Duration::from_millis(200);
-/// Pause after the stream has ended while the session lasts.
-const RETRY: Duration = Duration::from_secs(1);
+/// First and longest pause after the stream has ended while the session lasts.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+const MAX_RETRY: Duration = Duration::from_secs(8);
 
 type Assignments = watch::Receiver<Option<Arc<NodeAssignment>>>;
 
@@ -40,7 +41,9 @@ pub(crate) async fn report(
     channel: Channel,
 ) {
     let mut leader = DispatcherClient::new(channel);
+    let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
     loop {
+        let began = Instant::now();
         let (reports, queued) = mpsc::channel(1);
         let ended = tokio::select! {
             ended = leader.report_traffic(ReceiverStream::new(queued)) => ended.map(drop),
@@ -58,7 +61,10 @@ pub(crate) async fn report(
             Err(status) => tracing::debug!(%status, "the leader takes no reports of traffic"),
             Ok(()) => {}
         }
-        sleep(RETRY).await;
+        if began.elapsed() > MAX_RETRY {
+            backoff.reset();
+        }
+        sleep(backoff.advance_with_jitter()).await;
     }
 }
 

@@ -5,7 +5,7 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use shoal_common::spawn_blocking;
+use shoal_common::{Backoff, spawn_blocking};
 use shoal_identity::{IdentityError, connect_for_bulk, node_config};
 use shoal_images::{Cancel, ImageError, ImageStore, Intake, NewImage, Reference, in_own_thread};
 use shoal_rpc::{ContentPiece, ContentRequest, ImageSource, layers_client::LayersClient};
@@ -29,7 +29,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 const MAX_METADATA: usize = 4 << 20;
 /// Longest accepted piece in bytes after decompression.
 const MAX_PIECE: usize = 2 << 20;
-/// Attempts to resume an interrupted layer without a byte more, and the pause before each.
+/// Attempts to resume an interrupted layer without a byte more, and the pause before the first.
 const MAX_RESUMPTIONS: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(1);
 /// Pieces buffered between the network and the thread that unpacks them.
@@ -181,16 +181,21 @@ async fn receive(
     to: mpsc::Sender<Option<Bytes>>,
 ) -> Result<(), FetchError> {
     let (mut received, mut attempts) = (0, 0);
+    let mut backoff = Backoff::unlimited(PAUSE);
     loop {
         let before = received;
         match receive_rest(&mut from, &digest, &mut received, &to).await {
             Err(error) if received > 0 && error.is_of_connection() => {
-                attempts = if received > before { 1 } else { attempts + 1 };
+                if received > before {
+                    attempts = 0;
+                    backoff.reset();
+                }
+                attempts += 1;
                 if attempts > MAX_RESUMPTIONS {
                     return Err(error);
                 }
                 tracing::info!(digest, received, %error, "the transfer of a layer was interrupted; resuming it");
-                sleep(PAUSE).await;
+                sleep(backoff.advance_with_jitter()).await;
             }
             result => return result,
         }

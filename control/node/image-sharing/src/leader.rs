@@ -3,7 +3,7 @@ use crate::{
     Exchange,
     difference::{Inventory, messages, offered},
 };
-use shoal_common::{boxed, spawn_blocking};
+use shoal_common::{Backoff, boxed, spawn_blocking};
 use shoal_identity::NodeCertificate;
 use shoal_images::host_architecture;
 use shoal_rpc::{
@@ -13,13 +13,14 @@ use shoal_rpc::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, watch},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, transport::Channel};
 
-/// Pause after the stream has ended while the session continues.
-const RETRY: Duration = Duration::from_secs(2);
+/// First and longest pause after the stream has ended while the session continues.
+const FIRST_RETRY: Duration = Duration::from_secs(2);
+const MAX_RETRY: Duration = Duration::from_secs(8);
 /// Messages buffered for the leader.
 const QUEUE: usize = 16;
 /// Requests that wait for the stream. An open search takes two places at most, and the leader serves
@@ -73,7 +74,9 @@ impl Exchange {
         channel: Channel,
         mut certificate: watch::Receiver<Arc<NodeCertificate>>,
     ) {
+        let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
         loop {
+            let began = Instant::now();
             let present = certificate.borrow_and_update().clone();
             let role = present.identity().role;
             let other_role =
@@ -83,7 +86,10 @@ impl Exchange {
                     if let Err(status) = ended {
                         tracing::debug!(%status, "images are not shared with the cluster");
                     }
-                    sleep(RETRY).await;
+                    if began.elapsed() > MAX_RETRY {
+                        backoff.reset();
+                    }
+                    sleep(backoff.advance_with_jitter()).await;
                 }
                 // Tags count only from managers, so the leader must see the new role.
                 renewed = other_role => if !renewed { return },
