@@ -6,25 +6,25 @@ mod relay;
 mod rounds;
 #[cfg(test)]
 mod tests;
+pub(crate) mod turns;
 
 use crate::{
-    Link, Member, PairKey, Path, PathStatus, PeerConfig, Route, StreamId,
+    Budget, Link, Member, PairKey, Path, PathStatus, PeerConfig, Priority, Route, StreamId,
+    choose_anchors,
     message::{self, Kind},
     path::Rank,
     peer::Peer,
     rate_limit::RateLimit,
-    search::Proof,
+    search::{Proof, Search},
 };
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     mem,
     net::SocketAddr,
+    sync::Arc,
     time::{Duration, Instant},
 };
-
-/// Managers to which every node keeps a path open. All nodes pick the same ones, so that any two
-/// nodes have a relay in common.
-const ANCHORS: usize = 3;
+use turns::{Timer, Turn};
 
 type KeyWith = dyn Fn(&[u8; 32]) -> Option<PairKey> + Send;
 
@@ -40,6 +40,8 @@ pub struct LocalNode {
     pub key_with: Box<KeyWith>,
     /// Whether the host has a route to an address.
     pub has_route: fn(SocketAddr) -> bool,
+    /// Limits challenges and dials. Pongs are free, since the challenger has paid.
+    pub budget: Arc<Budget>,
 }
 
 /// What the engine has to do.
@@ -87,7 +89,8 @@ pub enum Rejection {
     RelayLimit,
 }
 
-/// Finds paths. It sends nothing to a peer that responds at its advertised endpoint.
+/// Finds paths. It sends nothing to a peer that responds at its advertised endpoint, and only
+/// responds to a peer that this node has not needed for three minutes.
 ///
 /// Give it input with the `set_*` and `handle_*` methods. Afterwards, drain [`Finder::poll_command`],
 /// and call [`Finder::handle_timeout`] at the time that [`Finder::poll_timeout`] returns.
@@ -105,15 +108,12 @@ pub struct Finder {
     public: Option<SocketAddr>,
     relays: bool,
     relayed: RateLimit,
-    /// One entry for each search.
+    /// At most one entry for each search.
     timers: BTreeSet<Timer>,
+    turns: BTreeSet<Turn>,
+    /// No turn begins before this time.
+    paused_until: Instant,
     commands: VecDeque<Command>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Timer {
-    due: Instant,
-    peer: Member,
 }
 
 impl Finder {
@@ -132,6 +132,8 @@ impl Finder {
             relays: true,
             relayed: RateLimit::default(),
             timers: BTreeSet::new(),
+            turns: BTreeSet::new(),
+            paused_until: now,
             commands: VecDeque::new(),
         }
     }
@@ -157,15 +159,13 @@ impl Finder {
             };
             self.peers.insert(peer.config.member, peer);
         }
-        self.timers.retain(|timer| {
-            self.peers.get(&timer.peer).is_some_and(|peer| peer.timer == Some(timer.due))
-        });
-        let configs = self.peers.values().map(|peer| &peer.config);
-        let mut managers: Vec<&PeerConfig> =
-            configs.filter(|config| !config.options.stream_addresses.is_empty()).collect();
-        managers.sort_by_key(|config| !config.options.relays);
-        self.anchors = managers.iter().take(ANCHORS).map(|config| config.member).collect();
-        for member in self.searching() {
+        self.timers.clear();
+        self.turns.clear();
+        self.anchors =
+            choose_anchors(self.peers.iter().map(|(member, peer)| (*member, &peer.config.options)));
+        let searching = self.searching();
+        searching.iter().for_each(|member| self.schedule(*member, now));
+        for member in searching {
             self.settle(member, now);
         }
     }
@@ -189,16 +189,37 @@ impl Finder {
             rank = peer.rank_of(address);
         }
         let proof = Proof { path, rank, sent: now, round_trip: Duration::ZERO, is_listed: false };
-        peer.wake("the engine was replaced", now).adopt(proof, now);
+        let search = peer.wake("the engine was replaced", now);
+        search.handle_demand(Priority::Background, now);
+        search.adopt(proof, now);
         peer.last_retry = Some(now);
         self.settle(member, now);
     }
 
-    /// The peer has not responded to WireGuard in time. Repeat the call at least twice a second
-    /// while that lasts.
+    /// Traffic has used the peer's chosen path. Call it for the first packet after a pause, and then
+    /// every few seconds.
+    pub fn handle_traffic(&mut self, member: Member, now: Instant) {
+        let Some(search) = self.search_mut(member) else { return };
+        search.handle_demand(Priority::Upkeep, now);
+        self.schedule(member, now);
+    }
+
+    /// Traffic waits for a peer that has not responded to WireGuard in time. Repeat the call at least
+    /// twice a second while that lasts.
     pub fn handle_silence(&mut self, member: Member, now: Instant) {
+        self.search_for_silent(member, Priority::Waiting, now);
+    }
+
+    /// Like [`Finder::handle_silence`], for a peer for which no traffic waits.
+    pub fn handle_idle_silence(&mut self, member: Member, now: Instant) {
+        self.search_for_silent(member, Priority::Background, now);
+    }
+
+    fn search_for_silent(&mut self, member: Member, priority: Priority, now: Instant) {
         let Some(peer) = self.peers.get_mut(&member) else { return };
-        peer.wake("the peer does not respond", now).handle_silence(now);
+        let search = peer.wake("the peer does not respond", now);
+        search.handle_demand(priority, now);
+        search.handle_silence(now);
         self.settle(member, now);
     }
 
@@ -210,6 +231,7 @@ impl Finder {
         let is_unused = peer.proof().is_some_and(|proof| proof.path != Path::Link(link));
         peer.learned = address;
         if is_unused || !is_known {
+            peer.wake("the peer has another address", now).handle_demand(Priority::Background, now);
             self.test_path(member, Path::Link(link), now);
         }
         self.settle(member, now);
@@ -260,13 +282,14 @@ impl Finder {
         self.commands.pop_front()
     }
 
-    /// When [`Finder::handle_timeout`] is due. None while no peer needs help.
-    pub fn poll_timeout(&self) -> Option<Instant> {
-        self.timers.first().map(|timer| timer.due)
+    /// The peers with a search, including the dormant ones.
+    fn searching(&self) -> Vec<Member> {
+        let searching = self.peers.values().filter(|peer| peer.search.is_some());
+        searching.map(|peer| peer.config.member).collect()
     }
 
-    fn searching(&self) -> Vec<Member> {
-        self.timers.iter().map(|timer| timer.peer).collect()
+    fn search_mut(&mut self, member: Member) -> Option<&mut Search> {
+        self.peers.get_mut(&member)?.search.as_deref_mut()
     }
 
     fn key(&self, member: Member) -> Option<&PairKey> {

@@ -3,7 +3,9 @@
 //! use a socket or a clock, and it never sees a session's keys.
 #![forbid(unsafe_code)]
 
+mod anchors;
 mod budget;
+mod demand;
 mod finder;
 mod frame;
 mod key;
@@ -14,6 +16,7 @@ mod rate_limit;
 mod replay;
 mod search;
 
+pub use anchors::choose_anchors;
 pub use budget::{Budget, Priority};
 pub use finder::{Command, Finder, LocalNode, Rejection, Verdict};
 pub use frame::{FRAME_HEADER, FrameHeader};

@@ -1,13 +1,19 @@
 //! What this node knows about the addresses of one peer.
 
 use crate::{
-    Link, Member, PairKey, Path, PathStatus, Route, StreamId,
+    Budget, Link, Member, PairKey, Path, PathStatus, Route, StreamId,
+    finder::turns::{Timer, Turn},
     path::Rank,
     rate_limit::RateLimit,
     replay::ReplayFilter,
     search::{Proof, Search},
 };
-use std::{cell::OnceCell, collections::VecDeque, net::SocketAddr, time::Instant};
+use std::{
+    cell::OnceCell,
+    collections::VecDeque,
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
 
 /// Proven addresses that are remembered for each peer. The oldest is forgotten.
 const MAX_ADDRESSES: usize = 4;
@@ -15,6 +21,10 @@ const MAX_ADDRESSES: usize = 4;
 const MAX_STREAMS: usize = 2;
 /// Further endpoints that are tried for each peer. The rest are ignored.
 const MAX_OTHER_ENDPOINTS: usize = 3;
+/// A peer whose round trip is a multiple of this counts as overloaded by that factor.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(250);
+/// How long a pong says something about the peer's load.
+const LOAD_MEMORY: Duration = Duration::from_secs(30);
 
 /// The alternatives to a peer's advertised endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,9 +71,14 @@ pub(crate) struct Peer {
     pub(crate) streams: VecDeque<StreamId>,
     pub(crate) search: Option<Box<Search>>,
     pub(crate) announced: Option<Announced>,
-    /// Its entry in the finder's timers.
-    pub(crate) timer: Option<Instant>,
-    pub(crate) last_dial: Option<Instant>,
+    /// Its entries in the finder's timers and queue.
+    pub(crate) timer: Option<Timer>,
+    pub(crate) turn: Option<Turn>,
+    /// The last pong that came directly over UDP.
+    pub(crate) last_pong: Option<Proof>,
+    /// Dials since the peer last responded without a relay.
+    pub(crate) dials: u32,
+    pub(crate) next_dial: Option<Instant>,
     pub(crate) last_retry: Option<Instant>,
     pub(crate) replays: ReplayFilter,
     pub(crate) reactions: RateLimit,
@@ -82,7 +97,10 @@ impl Peer {
             search: None,
             announced: None,
             timer: None,
-            last_dial: None,
+            turn: None,
+            last_pong: None,
+            dials: 0,
+            next_dial: None,
             last_retry: None,
             replays: ReplayFilter::default(),
             reactions: RateLimit::default(),
@@ -97,6 +115,13 @@ impl Peer {
             tracing::debug!(peer = %self.config.member, reason, "searching for a path");
             Box::new(Search::new(now))
         })
+    }
+
+    /// How many times slower than a healthy node the peer has recently responded.
+    pub(crate) fn slowdown(&self, now: Instant) -> u32 {
+        let recent = self.last_pong.filter(|pong| now < pong.sent + pong.round_trip + LOAD_MEMORY);
+        let factor = recent.map_or(1.0, |pong| pong.round_trip.div_duration_f64(SLOW_ROUND_TRIP));
+        (factor as u32).clamp(1, Budget::MAX_SLOWDOWN)
     }
 
     pub(crate) fn proof(&self) -> Option<Proof> {

@@ -11,8 +11,15 @@
 //! ```
 //!
 //! A better path is taken immediately. A working path is never left for a worse one.
+//!
+//! A working search without [`Demand`] is dormant: it keeps its path and sends nothing. If the path
+//! leads through a relay, the search finishes instead, since a better one may exist by the next use.
 
-use crate::path::{Path, Rank};
+use crate::{
+    Priority,
+    demand::Demand,
+    path::{Path, Rank},
+};
 use std::time::{Duration, Instant};
 
 /// Milliseconds between the first rounds of challenges. Two routers open only after both nodes have
@@ -21,6 +28,14 @@ const QUICK_ROUNDS: [u64; 10] = [100, 100, 200, 200, 400, 400, 600, 600, 1_000, 
 /// Time between later rounds while no path works, and while a better one may appear.
 const ROUND_WITHOUT_PATH: Duration = Duration::from_secs(5);
 const ROUND_WITH_PATH: Duration = Duration::from_secs(30);
+/// Without a path, the time between rounds doubles after this many, up to [`ROUND_WITH_PATH`].
+const ROUNDS_PER_DOUBLING: usize = 20;
+/// Keeps a path open. Many routers forget a UDP flow after 30 s.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+/// After its router has changed its address, an idle node is unreachable for this long.
+const ANCHOR_HEARTBEAT: Duration = Duration::from_secs(2);
+/// How long a relayed path is kept for a peer that has stopped its heartbeats.
+const ABANDONED: Duration = Duration::from_secs(45);
 /// How much later than expected a pong may arrive.
 const GRACE: Duration = Duration::from_millis(100);
 /// How long a failing path is kept if there is no other one.
@@ -46,6 +61,11 @@ pub(crate) struct Proof {
 }
 
 impl Proof {
+    /// Whether both nodes use advertised endpoints.
+    pub(crate) fn is_ordinary(&self) -> bool {
+        self.rank == Rank::Advertised && self.is_listed
+    }
+
     fn is_better_than(&self, other: &Proof) -> bool {
         if self.rank == other.rank && matches!(self.path, Path::Relay(_)) {
             return self.round_trip + WORTH_A_CHANGE < other.round_trip * 2 / 3;
@@ -56,13 +76,18 @@ impl Proof {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
-    Nothing,
     /// Challenge the current path.
     Heartbeat,
     /// Challenge every path that the search wants. The number counts from the last trouble.
     Round(usize),
-    /// WireGuard needs no more help with this peer.
-    Finished,
+}
+
+/// The circumstances that set a search's timing.
+#[derive(Clone, Copy)]
+pub(crate) struct Pace {
+    /// Multiplies timeouts and pauses. It is above 1 while this node or the peer is overloaded.
+    pub(crate) slowdown: u32,
+    pub(crate) is_anchor: bool,
 }
 
 /// The path to take unless the current one responds in time.
@@ -79,6 +104,8 @@ struct Silence {
 }
 
 pub(crate) struct Search {
+    pub(crate) demand: Demand,
+    pub(crate) pace: Pace,
     current: Option<Proof>,
     /// When the oldest challenge without a pong was sent on the current path.
     unanswered_since: Option<Instant>,
@@ -94,6 +121,8 @@ pub(crate) struct Search {
 impl Search {
     pub(crate) fn new(now: Instant) -> Search {
         Search {
+            demand: Demand::default(),
+            pace: Pace { slowdown: 1, is_anchor: false },
             current: None,
             unanswered_since: None,
             is_failing: false,
@@ -130,12 +159,14 @@ impl Search {
 
     /// Whether the engine is waiting for the peer.
     pub(crate) fn is_silent(&self, now: Instant) -> bool {
-        self.silence.is_some_and(|silence| now < silence.last + SILENCE_GAP)
+        self.silence.is_some_and(|silence| now < silence.last + self.stretch(SILENCE_GAP))
     }
 
     fn is_relay_suspect(&self, now: Instant) -> bool {
         self.is_silent(now)
-            && self.silence.is_some_and(|silence| silence.last >= silence.since + SUSPECT_AFTER)
+            && self
+                .silence
+                .is_some_and(|silence| silence.last >= silence.since + self.stretch(SUSPECT_AFTER))
             && self.current.is_some_and(|current| matches!(current.path, Path::Relay(_)))
     }
 
@@ -143,6 +174,21 @@ impl Search {
     pub(crate) fn hurry(&mut self, now: Instant) {
         self.round = 0;
         self.next_round = self.next_round.min(now);
+    }
+
+    /// Whether this node has its own reason to keep the path open at that time.
+    pub(crate) fn is_needed(&self, time: Instant) -> bool {
+        self.pace.is_anchor || self.demand.lasts_until(time)
+    }
+
+    pub(crate) fn handle_demand(&mut self, priority: Priority, now: Instant) {
+        if !self.is_needed(now) {
+            // A dormant search must not look like the longest wait in the queue.
+            self.round = 0;
+            self.next_round = now;
+            self.last_challenge = now;
+        }
+        self.demand.raise(priority, now);
     }
 
     pub(crate) fn handle_silence(&mut self, now: Instant) {
@@ -170,7 +216,7 @@ impl Search {
                 return self.adopt(proof, now);
             }
             // A peer that was only stalled responds on all paths at once.
-            return self.offer(proof, now + GRACE);
+            return self.offer(proof, now + self.stretch(GRACE));
         };
         if proof.path == current.path {
             if proof.sent > current.sent {
@@ -181,8 +227,8 @@ impl Search {
         } else if let Some(since) = self.unanswered_since
             && proof.sent >= since
         {
-            let overdue = since + 2 * current.round_trip + GRACE;
-            self.offer(proof, overdue.max(now) + GRACE);
+            let overdue = since + 2 * current.round_trip + self.stretch(GRACE);
+            self.offer(proof, overdue.max(now) + self.stretch(GRACE));
         }
     }
 
@@ -199,7 +245,7 @@ impl Search {
             silence.since = now;
         }
         self.last_trouble = now;
-        self.hurry(now + GRACE);
+        self.hurry(now + self.stretch(GRACE));
     }
 
     fn set_current(&mut self, current: Option<Proof>) {
@@ -219,13 +265,11 @@ impl Search {
         }
     }
 
-    /// `heartbeat` is the longest time between two challenges on the current path.
-    pub(crate) fn poll(&mut self, heartbeat: Duration, now: Instant) -> Due {
-        let has_passed = |time: Option<Instant>| time.is_some_and(|time| now >= time);
+    pub(crate) fn handle_timeout(&mut self, now: Instant) {
         if let Some(fallback) = self.fallback.take_if(|fallback| now >= fallback.due) {
             self.adopt(fallback.proof, now);
         }
-        if has_passed(self.overdue_at()) {
+        if self.overdue_at().is_some_and(|time| now >= time) {
             if self.is_failing {
                 self.set_current(None);
                 self.handle_silence(now);
@@ -234,44 +278,84 @@ impl Search {
                 self.hurry(now);
             }
         }
-        if has_passed(self.finishes_at()) {
-            return Due::Finished;
-        }
-        if now >= self.next_round {
-            let round = self.round;
-            self.next_round = now + self.pause();
-            self.round += 1;
-            return Due::Round(round);
-        }
-        if has_passed(self.heartbeat_at(heartbeat)) { Due::Heartbeat } else { Due::Nothing }
     }
 
-    pub(crate) fn poll_timeout(&self, heartbeat: Duration) -> Instant {
+    /// When the search changes its state or finishes, unless the peer responds.
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let fallback = self.fallback.map(|fallback| fallback.due);
-        let times = [fallback, self.overdue_at(), self.finishes_at(), self.heartbeat_at(heartbeat)];
-        times.into_iter().flatten().fold(self.next_round, Instant::min)
+        [fallback, self.overdue_at(), self.finishes_at()].into_iter().flatten().min()
+    }
+
+    /// Whether WireGuard needs no more help with this peer.
+    pub(crate) fn is_finished(&self, now: Instant) -> bool {
+        self.finishes_at().is_some_and(|time| now >= time)
+    }
+
+    /// When the next challenges are due. None if the search is dormant by then.
+    pub(crate) fn sends_at(&self, now: Instant) -> Option<Instant> {
+        let is_proven = self.is_working() && self.current.is_some_and(|path| path.is_ordinary());
+        if is_proven && self.round > 0 && !self.is_silent(now) {
+            return None;
+        }
+        let due = self.heartbeat_at().map_or(self.next_round, |time| time.min(self.next_round));
+        (self.is_failing || self.is_needed(due.max(now))).then_some(due)
+    }
+
+    /// Returns what to send now. `jitter` multiplies the pause until the next round.
+    pub(crate) fn poll_due(&mut self, jitter: f64, now: Instant) -> Option<Due> {
+        if now < self.sends_at(now)? {
+            return None;
+        }
+        if now < self.next_round {
+            return Some(Due::Heartbeat);
+        }
+        let round = self.round;
+        self.next_round = now + self.stretch(self.pause()).min(ROUND_WITH_PATH).mul_f64(jitter);
+        self.round += 1;
+        Some(Due::Round(round))
+    }
+
+    fn stretch(&self, time: Duration) -> Duration {
+        time * self.pace.slowdown
     }
 
     fn pause(&self) -> Duration {
         match QUICK_ROUNDS.get(self.round) {
             Some(milliseconds) => Duration::from_millis(*milliseconds),
             None if self.is_working() => ROUND_WITH_PATH,
-            None => ROUND_WITHOUT_PATH,
+            None if self.pace.is_anchor => ROUND_WITHOUT_PATH,
+            None => ROUND_WITHOUT_PATH * (1 << (self.round / ROUNDS_PER_DOUBLING).min(3)),
         }
     }
 
-    fn heartbeat_at(&self, heartbeat: Duration) -> Option<Instant> {
-        self.current.map(|_| self.last_challenge + heartbeat)
+    fn heartbeat_at(&self) -> Option<Instant> {
+        let is_hidden = !self.current?.is_listed;
+        if is_hidden && self.pace.is_anchor {
+            return Some(self.last_challenge + self.stretch(ANCHOR_HEARTBEAT).min(HEARTBEAT));
+        }
+        Some(self.last_challenge + HEARTBEAT)
     }
 
     fn overdue_at(&self) -> Option<Instant> {
-        let wait = if self.is_failing { GIVE_UP } else { 2 * self.current?.round_trip + GRACE };
-        Some(self.unanswered_since? + wait)
+        let overdue = self.unanswered_since? + 2 * self.current?.round_trip + self.stretch(GRACE);
+        Some(if self.is_failing { overdue + GIVE_UP } else { overdue })
     }
 
     fn finishes_at(&self) -> Option<Instant> {
-        let is_ordinary = |current: Proof| current.rank == Rank::Advertised && current.is_listed;
-        let is_settled = self.unanswered_since.is_none() && self.fallback.is_none();
-        (is_settled && self.current.is_none_or(is_ordinary)).then(|| self.last_trouble + CALM)
+        if self.unanswered_since.is_some() || self.fallback.is_some() {
+            return None;
+        }
+        let calm = self.last_trouble + CALM.max(self.stretch(SILENCE_GAP));
+        let unneeded = self.demand.ends_at().map_or(calm, |end| end.max(calm));
+        match self.current {
+            // The first round tells a peer that it is behind NAT, so it waits for its turn.
+            None if self.round == 0 && !self.has_seen_failure() => Some(unneeded),
+            None => Some(calm),
+            Some(current) if current.is_ordinary() => Some(calm),
+            Some(Proof { path: Path::Relay(_), .. }) if !self.pace.is_anchor => {
+                Some(unneeded.max(self.last_challenge + ABANDONED))
+            }
+            Some(_) => None,
+        }
     }
 }

@@ -64,6 +64,7 @@ impl Paths {
         };
         let node = LocalNode {
             port,
+            budget: Arc::new(shoal_paths::Budget::new(Instant::now())),
             run: random() as u64,
             secret: random(),
             key_with: Box::new(move |peer| identity.shared(peer).map(|key| PairKey::new(&key))),

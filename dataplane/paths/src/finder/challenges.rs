@@ -8,15 +8,18 @@ use crate::{
     search::Proof,
 };
 use std::{
-    hash::{DefaultHasher, Hash as _, Hasher as _},
+    hash::{DefaultHasher, Hash, Hasher as _},
     net::SocketAddr,
     time::{Duration, Instant},
 };
 
 /// A later pong proves nothing.
-const MAX_ROUND_TRIP: Duration = Duration::from_secs(3);
+const MAX_ROUND_TRIP: Duration = Duration::from_secs(30);
+/// A later pong does not replace a path that was proven since. It may be a copy.
+const FRESH: Duration = Duration::from_secs(3);
 /// A peer's datagrams make this node test its paths at most once in this time, after a burst.
 const REACTION_INTERVAL: Duration = Duration::from_millis(25);
+const SLOW_REACTION_INTERVAL: Duration = Duration::from_millis(125);
 
 impl Finder {
     /// Returns the sender.
@@ -59,6 +62,12 @@ impl Finder {
             Some(search) => search.is_working() && peer.link().map(Path::Link) == Some(path),
             None => message.is_listed && peer.path() == path,
         };
+        // A dormant search gets no pongs, so the peer's heartbeats keep its connection open.
+        if let Path::Link(Link::Stream(stream)) = path
+            && peer.streams.contains(&stream)
+        {
+            self.commands.push_back(Command::KeepStream(stream));
+        }
         self.send(message.sender, path, Kind::Pong, message.challenge);
         if message.kind == Kind::Ping && !is_expected {
             self.test_path(message.sender, path, now);
@@ -68,8 +77,14 @@ impl Finder {
 
     /// The peer seems to use this path. Tests it against the current one.
     pub(super) fn test_path(&mut self, member: Member, path: Path, now: Instant) {
+        if !self.may_react(member, now) {
+            return;
+        }
         let Some(peer) = self.peers.get_mut(&member) else { return };
-        if !peer.reactions.spend(REACTION_INTERVAL, now) {
+        // A late node reads several rounds at once, and need not test for each.
+        let is_slow = self.node.budget.slowdown().max(peer.slowdown(now)) > 1;
+        let interval = if is_slow { SLOW_REACTION_INTERVAL } else { REACTION_INTERVAL };
+        if !peer.reactions.spend(interval, now) {
             return;
         }
         peer.wake("the peer uses another path", now);
@@ -96,10 +111,11 @@ impl Finder {
         }
         let sent = self.started + Duration::from_nanos(challenge.time);
         let round_trip = now.saturating_duration_since(sent);
-        if round_trip > MAX_ROUND_TRIP {
+        let peer = self.peers.get_mut(&message.sender).ok_or(Rejection::NotAuthentic)?;
+        let is_outdated = peer.proof().is_some_and(|proof| proof.path != path && proof.sent > sent);
+        if round_trip > MAX_ROUND_TRIP || round_trip > FRESH && is_outdated {
             return Err(Rejection::Replayed);
         }
-        let peer = self.peers.get_mut(&message.sender).ok_or(Rejection::NotAuthentic)?;
         peer.public = message.public;
         let rank = match path {
             Path::Link(Link::Udp(address)) => {
@@ -115,6 +131,17 @@ impl Finder {
             Path::Relay(_) => Rank::Relayed,
         };
         let proof = Proof { path, rank, sent, round_trip, is_listed: message.is_listed };
+        if rank < Rank::Relayed && peer.last_pong.is_none_or(|last| last.sent < sent) {
+            peer.last_pong = Some(proof);
+        }
+        let is_relayed = matches!(path, Path::Relay(_));
+        if !is_relayed {
+            peer.dials = 0;
+        }
+        if peer.search.is_none() && (is_relayed || proof.is_ordinary() && peer.path() == path) {
+            // The search has finished, and this is no reason for another one.
+            return Ok(());
+        }
         let search = peer.wake("the peer responded late", now);
         search.handle_proof(proof, now);
         let is_awaited = search.is_silent(now) && peer.path() == path;
@@ -143,7 +170,7 @@ impl Finder {
             return;
         }
         tracing::debug!(%seen, %witness, "this node has a new address outside its router");
-        self.hurry(now);
+        self.restart_rounds(now);
     }
 
     /// Challenges each of the paths once.
@@ -167,7 +194,8 @@ impl Finder {
         self.last_challenge = time;
         let challenge = Challenge { run: self.node.run, time, path: self.hash(path, time) };
         self.send(member, path, kind, challenge);
-        if let Some(search) = self.peers.get_mut(&member).and_then(|peer| peer.search.as_mut()) {
+        self.charge(1, now);
+        if let Some(search) = self.search_mut(member) {
             search.handle_challenge_sent(path, now);
         }
     }
@@ -187,10 +215,10 @@ impl Finder {
         self.commands.push_back(Command::Send(route, message.seal(key)));
     }
 
-    fn hash(&self, path: Path, time: u64) -> u64 {
+    pub(super) fn hash(&self, subject: impl Hash, time: u64) -> u64 {
         let mut hasher = DefaultHasher::new();
         self.node.secret.hash(&mut hasher);
-        path.hash(&mut hasher);
+        subject.hash(&mut hasher);
         time.hash(&mut hasher);
         hasher.finish()
     }

@@ -1,6 +1,6 @@
 //! Tells the engine which path a search has chosen, and why it is not better.
 
-use super::{Command, Finder, Timer};
+use super::{Command, Finder};
 use crate::{
     FrameHeader, Hop, Link, Member, Obstacle, Path, PathKind, PathStatus, Route,
     path::Rank,
@@ -16,7 +16,6 @@ impl Finder {
     /// Updates a peer's route and timer. Call it after anything has changed the peer's search.
     pub(super) fn settle(&mut self, member: Member, now: Instant) {
         let chosen = self.chosen(member);
-        let heartbeat = self.heartbeat(member);
         let Some(peer) = self.peers.get_mut(&member) else { return };
         if let Some(search) = &mut peer.search
             && let Some(proof) = search.current()
@@ -24,13 +23,9 @@ impl Finder {
         {
             search.handle_path_gone(proof.path, now);
         }
-        if let Some(due) = peer.timer {
-            self.timers.remove(&Timer { due, peer: member });
-        }
-        peer.timer = peer.search.as_ref().map(|search| search.poll_timeout(heartbeat));
-        self.timers.extend(peer.timer.map(|due| Timer { due, peer: member }));
-
         let before = std::mem::replace(&mut peer.announced, chosen);
+        let learned = peer.learned;
+        self.schedule(member, now);
         if before == chosen {
             return;
         }
@@ -47,14 +42,15 @@ impl Finder {
                 self.retry(member, Duration::ZERO, now);
             }
         } else {
-            self.commands.push_back(Command::Release(member, peer.learned));
+            self.commands.push_back(Command::Release(member, learned));
         }
         self.settle_relayed_by(member, now);
     }
 
     /// Updates the routes that lead through a peer whose link may have changed.
     pub(super) fn settle_relayed_by(&mut self, relay: Member, now: Instant) {
-        for member in self.searching() {
+        // A relayed search is never dormant, so it has a timer.
+        for member in Vec::from_iter(self.timers.iter().map(|timer| timer.peer)) {
             if self.peers.get(&member).is_some_and(|peer| peer.path() == Path::Relay(relay)) {
                 self.settle(member, now);
             }
@@ -63,7 +59,8 @@ impl Finder {
 
     pub(super) fn retry(&mut self, member: Member, round_trip: Duration, now: Instant) {
         let Some(peer) = self.peers.get_mut(&member) else { return };
-        if peer.last_retry.is_none_or(|last| now >= last + RETRY_INTERVAL + 2 * round_trip) {
+        let interval = self.node.budget.stretch(RETRY_INTERVAL) + 2 * round_trip;
+        if peer.last_retry.is_none_or(|last| now >= last + interval) {
             peer.last_retry = Some(now);
             self.commands.push_back(Command::Retry(member));
         }

@@ -1,78 +1,84 @@
-//! Runs the searches' timers, and picks the paths to challenge.
+//! Picks the paths to challenge, and decides when to try relays and TLS.
 
 use super::{Command, Finder};
-use crate::{Link, Member, Path, message::Kind, path::Rank, search::Due};
+use crate::{Link, Member, Path, Priority, message::Kind, path::Rank, search::Due};
 use std::{
     ops::Bound::{Excluded, Unbounded},
     time::{Duration, Instant},
 };
 
-/// Keeps a path open. Many routers forget a UDP flow after 30 s.
-const HEARTBEAT: Duration = Duration::from_secs(15);
-/// After its router has changed its address, an idle node is unreachable for this long.
-const ANCHOR_HEARTBEAT: Duration = Duration::from_secs(2);
 /// Relays that a round tries besides the anchors. Later rounds try the next ones.
 const OTHER_RELAYS: usize = 2;
+/// With more searches, or under overload, a round tries only one relay. A challenge through a relay
+/// causes about ten packets on three nodes.
+const FEW_SEARCHES: usize = 8;
 /// The round from which UDP may be blocked.
 const DIAL_ROUND: usize = 3;
-const DIAL_INTERVAL: Duration = Duration::from_secs(1);
+/// Under overload, relays and TLS wait for this many more rounds. Silence then most likely means a
+/// late response, and both would add load.
+const PATIENT_ROUNDS: usize = 4;
+/// The pause after a dial doubles from the first to the last of these.
+const DIAL_PAUSE: Duration = Duration::from_secs(1);
+const MAX_DIAL_PAUSE: Duration = Duration::from_secs(8);
+/// What the TCP and TLS handshakes are charged.
+const PACKETS_PER_DIAL: u32 = 8;
 
 impl Finder {
-    /// Does what is due.
-    pub fn handle_timeout(&mut self, now: Instant) {
-        let due = self.timers.iter().take_while(|timer| timer.due <= now);
-        let due: Vec<Member> = due.map(|timer| timer.peer).collect();
-        for member in due {
-            self.advance(member, now);
-            self.settle(member, now);
+    /// Looks for better paths now, even to idle peers, because the network may have changed.
+    pub fn hurry(&mut self, now: Instant) {
+        for search in self.peers.values_mut().filter_map(|peer| peer.search.as_mut()) {
+            search.handle_demand(Priority::Background, now);
         }
+        self.restart_rounds(now);
     }
 
-    /// Looks for better paths now, because the network may have changed.
-    pub fn hurry(&mut self, now: Instant) {
+    /// Dormant searches stay dormant.
+    pub(super) fn restart_rounds(&mut self, now: Instant) {
         for member in self.searching() {
-            if let Some(search) = self.peers.get_mut(&member).and_then(|peer| peer.search.as_mut())
-            {
+            if let Some(search) = self.search_mut(member) {
                 search.hurry(now);
             }
             self.settle(member, now);
         }
     }
 
-    pub(super) fn heartbeat(&self, member: Member) -> Duration {
-        let proof = self.peers.get(&member).and_then(|peer| peer.proof());
-        let is_hidden = proof.is_some_and(|proof| !proof.is_listed);
-        if is_hidden && self.anchors.contains(&member) { ANCHOR_HEARTBEAT } else { HEARTBEAT }
-    }
-
-    fn advance(&mut self, member: Member, now: Instant) {
-        let heartbeat = self.heartbeat(member);
+    pub(super) fn send_due(&mut self, member: Member, now: Instant) {
+        let jitter = self.jitter(member);
         let Some(peer) = self.peers.get_mut(&member) else { return };
+        let path = peer.path();
+        let has_nat = self.public.is_some() || peer.public.is_some();
         let Some(search) = &mut peer.search else { return };
-        match search.poll(heartbeat, now) {
-            Due::Nothing => {}
-            Due::Heartbeat => {
-                let path = peer.path();
-                self.challenge(member, path, Kind::Ping, now);
-            }
-            Due::Round(round) => {
-                let paths = self.paths_to_try(member);
-                self.challenge_all(member, &paths, Kind::Ping, now);
-                if round >= DIAL_ROUND {
-                    self.try_streams(member, round, now);
+        let kind = if search.is_needed(now) { Kind::Ping } else { Kind::Check };
+        let patience = if search.pace.slowdown > 1 { PATIENT_ROUNDS } else { 0 };
+        match search.poll_due(jitter, now) {
+            None => {}
+            Some(Due::Heartbeat) => self.challenge(member, path, kind, now),
+            Some(Due::Round(round)) => {
+                let wants_relay = search.wants(Rank::Relayed) && search.has_seen_failure();
+                let mut paths = self.paths_to_try(member);
+                // Only a challenge through a relay opens a router.
+                if wants_relay && (has_nat || round >= patience) {
+                    let mut relays = self.next_relays(member);
+                    if patience > 0 || self.timers.len() > FEW_SEARCHES {
+                        let attempt = if has_nat { round } else { round - patience };
+                        relays = Vec::from_iter(relays.into_iter().cycle().nth(attempt));
+                    }
+                    paths.extend(relays.into_iter().map(Path::Relay));
                 }
-            }
-            Due::Finished => {
-                tracing::debug!(peer = %member, "the search for a path has finished");
-                if search.current().is_some() {
-                    peer.learned = peer.config.endpoint;
+                self.challenge_all(member, &paths, kind, now);
+                if let Some(attempt) = round.checked_sub(DIAL_ROUND + patience) {
+                    self.try_streams(member, attempt, now);
                 }
-                peer.search = None;
             }
         }
     }
 
-    fn paths_to_try(&mut self, member: Member) -> Vec<Path> {
+    /// A factor from 0.75 to 1, so that searches that began together drift apart.
+    fn jitter(&self, member: Member) -> f64 {
+        1.0 - self.hash(member, self.last_challenge) as f64 / u64::MAX as f64 / 4.0
+    }
+
+    fn paths_to_try(&self, member: Member) -> Vec<Path> {
         let Some(peer) = self.peers.get(&member) else { return Vec::new() };
         let Some(search) = &peer.search else { return Vec::new() };
         let mut paths: Vec<Path> = Vec::new();
@@ -84,9 +90,6 @@ impl Finder {
         paths.extend(search.current().map(|proof| proof.path));
         if search.wants(Rank::Stream) {
             paths.extend(peer.streams.iter().copied().map(Link::Stream).map(Path::Link));
-        }
-        if search.wants(Rank::Relayed) && search.has_seen_failure() {
-            paths.extend(self.next_relays(member).into_iter().map(Path::Relay));
         }
         paths
     }
@@ -109,20 +112,28 @@ impl Finder {
         relays
     }
 
-    fn try_streams(&mut self, member: Member, round: usize, now: Instant) {
+    fn try_streams(&mut self, member: Member, attempt: usize, now: Instant) {
+        let jitter = self.jitter(member);
         let Some(peer) = self.peers.get_mut(&member) else { return };
         let Some(search) = &peer.search else { return };
-        if !search.wants(Rank::Stream) || !search.has_seen_failure() {
+        let is_idle = !search.pace.is_anchor && search.demand.priority(now) == Priority::Background;
+        // A late pong shows that UDP passes.
+        let is_only_slow = peer.slowdown(now) > 1;
+        if is_idle || is_only_slow || !search.wants(Rank::Stream) || !search.has_seen_failure() {
             return;
         }
-        let addresses = &peer.config.options.stream_addresses;
-        if !addresses.is_empty() && peer.last_dial.is_none_or(|last| now >= last + DIAL_INTERVAL) {
-            tracing::debug!(peer = %member, reason = "no response over UDP", "trying TLS");
-            peer.last_dial = Some(now);
-            self.commands.push_back(Command::Dial(member, addresses.clone()));
-        }
         // No relay has helped, so the links to the relays may be broken too.
-        if round == DIAL_ROUND && !search.is_working() && !self.anchors.contains(&member) {
+        let suspects_anchors = attempt == 0 && !search.is_working() && !search.pace.is_anchor;
+        let addresses = &peer.config.options.stream_addresses;
+        if !addresses.is_empty() && peer.next_dial.is_none_or(|next| now >= next) {
+            tracing::debug!(peer = %member, reason = "no response over UDP", "trying TLS");
+            let pause = (DIAL_PAUSE * 2_u32.saturating_pow(peer.dials)).min(MAX_DIAL_PAUSE);
+            peer.next_dial = Some(now + pause.mul_f64(jitter));
+            peer.dials = peer.dials.saturating_add(1);
+            self.commands.push_back(Command::Dial(member, addresses.clone()));
+            self.charge(PACKETS_PER_DIAL, now);
+        }
+        if suspects_anchors {
             for anchor in self.anchors.clone() {
                 self.handle_silence(anchor, now);
             }

@@ -1,5 +1,6 @@
 //! All times in these tests are simulated.
 
+mod load;
 mod world;
 
 use crate::*;

@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
     net::{IpAddr, SocketAddr},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -37,7 +38,11 @@ struct Flow {
 
 pub(super) struct Node {
     pub(super) finder: Finder,
+    pub(super) budget: Arc<Budget>,
     pub(super) site: Site,
+    /// How long datagrams wait before the node reads them.
+    pub(super) lag: Duration,
+    pub(super) dials: usize,
     pub(super) is_dead: bool,
     /// Whether it relays challenges, but no traffic.
     pub(super) swallows: bool,
@@ -62,7 +67,8 @@ pub(super) struct World {
     pub(super) now: Instant,
     /// Everything that a finder has received.
     pub(super) log: Vec<Datagram>,
-    in_flight: Vec<Datagram>,
+    /// By the time of arrival.
+    in_flight: BTreeMap<Instant, Vec<Datagram>>,
     streams: Vec<BTreeSet<usize>>,
     next_port: u16,
 }
@@ -101,7 +107,9 @@ impl Node {
             shared[0] = number.max(other[0]);
             Some(PairKey::new(&shared))
         };
+        let budget = Arc::new(Budget::new(now));
         let local = LocalNode {
+            budget: Arc::clone(&budget),
             port: PORT,
             run: at as u64,
             secret: at as u128,
@@ -114,7 +122,10 @@ impl Node {
         };
         Node {
             finder: Finder::new(local, now),
+            budget,
             site,
+            lag: Duration::ZERO,
+            dials: 0,
             is_dead: false,
             swallows: false,
             config: PeerConfig { member: member(at), public_key: [number; 32], endpoint, options },
@@ -151,18 +162,27 @@ impl Node {
 impl World {
     /// Starts the nodes, which all begin a handshake with each other, and runs for five seconds.
     pub(super) fn start(sites: &[Site]) -> World {
+        World::start_with(sites, |_| true)
+    }
+
+    /// Like [`World::start`], with handshakes only to the managers.
+    pub(super) fn start_idle(sites: &[Site]) -> World {
+        World::start_with(sites, |site| site == Site::Manager)
+    }
+
+    fn start_with(sites: &[Site], is_called: fn(Site) -> bool) -> World {
         let now = Instant::now();
         let mut world = World {
             nodes: (0..sites.len()).map(|at| Node::new(sites, at, now)).collect(),
             now,
             log: Vec::new(),
-            in_flight: Vec::new(),
+            in_flight: BTreeMap::new(),
             streams: Vec::new(),
             next_port: 1_024,
         };
         world.send_tables();
         for from in 0..sites.len() {
-            for to in (0..sites.len()).filter(|to| *to != from) {
+            for to in (0..sites.len()).filter(|to| *to != from && is_called(sites[*to])) {
                 world.nodes[from].waiting.insert(member(to), now);
             }
         }
@@ -205,7 +225,7 @@ impl World {
 
     fn step(&mut self) {
         self.now += STEP;
-        for datagram in mem::take(&mut self.in_flight) {
+        for datagram in self.in_flight.remove(&self.now).into_iter().flatten() {
             if !self.nodes[datagram.to].is_dead {
                 self.receive(datagram);
             }
@@ -241,6 +261,7 @@ impl World {
                 node.sources.insert(peer, endpoint);
             }
             Command::Dial(peer, _) => {
+                node.dials += 1;
                 let stream = StreamId(self.streams.len() as u64);
                 self.streams.push(BTreeSet::from([at, index(peer)]));
                 node.finder.handle_stream_opened(peer, stream, self.now);
@@ -290,6 +311,7 @@ impl World {
     }
 
     fn send_traffic(&mut self, at: usize, peer: Member, kind: u8) {
+        self.nodes[at].finder.handle_traffic(peer, self.now);
         let node = &self.nodes[at];
         let endpoint = node.sources.get(&peer).unwrap_or(&self.nodes[index(peer)].config.endpoint);
         let ordinary =
@@ -310,7 +332,10 @@ impl World {
                 other.map(|to| Datagram { to: *to, from: route.hop.link, bytes })
             }
         };
-        self.in_flight.extend(datagram);
+        if let Some(datagram) = datagram {
+            let arrival = self.now + STEP + self.nodes[datagram.to].lag;
+            self.in_flight.entry(arrival).or_default().push(datagram);
+        }
     }
 
     fn over_udp(&mut self, at: usize, to: SocketAddr, bytes: Vec<u8>) -> Option<Datagram> {
