@@ -1,4 +1,5 @@
 //! Which peers share a trusted subnet with this node, and when their paths are probed. Pure.
+pub(crate) mod schedule;
 #[cfg(test)]
 mod tests;
 

@@ -48,6 +48,11 @@ pub struct Receipt {
 }
 
 impl Receipt {
+    /// The sum of the receipts for a round that arrives intact.
+    pub fn complete(round: Round) -> Receipt {
+        Receipt { round, parts: ALL_PARTS }
+    }
+
     /// The UDP payload that reports this to the peer with the token.
     pub fn datagram(self, token: u64) -> Vec<u8> {
         self.encode(RECEIPT, token)

@@ -21,6 +21,9 @@ impl Plane {
     pub async fn overlay(&self, node: &str, probe_paths: bool) -> Result<Overlay> {
         let mut net = self.net.connect().await?;
         let (before, start) = (net.status().await?, Instant::now());
+        if probe_paths {
+            self.test_plain_paths();
+        }
         let plain_before = self.plain_paths();
         let now = match probe_paths {
             true => net.probe_paths().await?,
@@ -36,7 +39,7 @@ impl Plane {
             let (was, is) =
                 (plain_before.get(&peer.public_key).unwrap_or(path).reading, path.reading);
             let rate = |is: u64, was| is.saturating_sub(was) as f64 / between.as_secs_f64();
-            peer.plain = is.is_open;
+            peer.plain = path.is_usable;
             peer.received_bytes += is.received;
             peer.sent_bytes += is.sent;
             peer.received_bytes_per_second += rate(is.received, was.received);

@@ -6,7 +6,11 @@
 use super::{NET_CHECK_INTERVAL, Plane, witness::send_echoes};
 use crate::{
     input::Input,
-    plain::{Command, PathMonitor, TICK, probe, token, trusted_peers},
+    plain::{
+        Command, TICK, probe,
+        schedule::{Rotation, ScheduledPath},
+        token, trusted_peers,
+    },
 };
 use anyhow::{Context as _, Result, bail};
 use ipnetwork::IpNetwork;
@@ -37,6 +41,8 @@ pub struct PlainPath {
     pub node: String,
     /// Whether it is open, and what it has carried.
     pub reading: PlainReading,
+    /// Whether it is open, or has passed its last test and opens when there is traffic.
+    pub is_usable: bool,
     /// Why it stays closed, and what to do.
     pub remedy: Option<String>,
 }
@@ -47,6 +53,7 @@ pub(super) struct PlainState {
     /// What the maps were written from. `None` without trusted peers.
     applied: Option<(Settings, Arc<NodeTable>)>,
     peers: BTreeMap<IpAddr, Peer>,
+    rotation: Rotation,
     /// Open as long as the device exists, since peers test their paths at any time.
     segments: Option<SegmentSocket>,
     /// Why there is no device.
@@ -65,7 +72,7 @@ struct Settings {
 struct Peer {
     node_id: String,
     token: u64,
-    monitor: PathMonitor,
+    path: ScheduledPath,
 }
 
 impl Plane {
@@ -105,7 +112,7 @@ impl Plane {
             maps.trust(address, token, peer.overlay, peer.allowed_ips.iter().map(IpNetwork::ip))?;
             if known.is_none_or(|known| known.token != token) {
                 let node_id = peer.node_id.clone();
-                peers.insert(address, Peer { node_id, token, monitor: PathMonitor::default() });
+                peers.insert(address, Peer { node_id, token, path: ScheduledPath::default() });
             }
         }
         *applied = Some((settings, Arc::clone(&next.table)));
@@ -155,6 +162,7 @@ impl Plane {
                 shoal_common::tick(NET_CHECK_INTERVAL).await;
                 continue;
             };
+            self.wake_busy_plain_paths();
             for _ in 0..NET_CHECK_INTERVAL.as_millis() / TICK.as_millis() {
                 self.tick_plain(&socket, ticked.elapsed() > NET_CHECK_INTERVAL);
                 ticked = Instant::now();
@@ -199,6 +207,29 @@ impl Plane {
         probe_socket(own.ip(), &uplink).map(Some).context("open a socket for probes")
     }
 
+    fn wake_busy_plain_paths(&self) {
+        let encrypted = BTreeMap::from_iter(
+            self.status.lock().peers.iter().map(|peer| (peer.public_key.clone(), peer.tx_bytes)),
+        );
+        let mut state = self.plain.lock();
+        let PlainState { maps: Some(maps), applied: Some((_, table)), peers, .. } = &mut *state
+        else {
+            return;
+        };
+        for (address, peer) in peers {
+            if let Some(node) = table.peers.get(&peer.node_id)
+                && let Some(bytes) = encrypted.get(&node.public_key)
+            {
+                peer.path.handle_sent(bytes + maps.read(*address).sent);
+            }
+        }
+    }
+
+    /// Tests the resting paths, a few at a time.
+    pub(super) fn test_plain_paths(&self) {
+        self.plain.lock().peers.values_mut().for_each(|peer| peer.path.request_test());
+    }
+
     /// `is_late`: answers may be so old that they prove nothing.
     fn tick_plain(&self, socket: &UdpSocket, is_late: bool) {
         let round_trip = self.longest_round_trip();
@@ -207,6 +238,7 @@ impl Plane {
             maps: Some(maps),
             applied: Some((own, table)),
             peers,
+            rotation,
             segments: Some(segments),
             ..
         } = &mut *state
@@ -217,10 +249,18 @@ impl Plane {
         for arrival in segments.receive() {
             inbox.entry(arrival.token).or_default().push(arrival.message);
         }
+        // Each node begins with its successor, so that they do not all test the same peer at once.
+        let predecessors = peers.range(..own.own.ip()).count();
+        let mut paths = Vec::from_iter(peers.values_mut().map(|peer| &mut peer.path));
+        paths.rotate_left(predecessors);
+        rotation.handle_tick(paths);
         for (&address, peer) in peers {
+            if peer.path.is_resting() && !inbox.contains_key(&peer.token) {
+                continue;
+            }
             let Some(node) = table.peers.get(&peer.node_id) else { continue };
             if is_late {
-                peer.monitor.handle_delay();
+                peer.path.handle_delay();
             }
             let (reading, token) = (maps.read(address), peer.token);
             // What cannot be sent is not answered, and that is reported.
@@ -228,10 +268,10 @@ impl Plane {
             for message in inbox.remove(&token).unwrap_or_default() {
                 match message {
                     Message::Test(receipt) => send(receipt.datagram(token)),
-                    Message::Response(receipt) => peer.monitor.handle_receipt(receipt),
+                    Message::Response(receipt) => peer.path.handle_receipt(receipt),
                 }
             }
-            for command in peer.monitor.handle_tick(reading, round_trip) {
+            for command in peer.path.handle_tick(reading, round_trip) {
                 match command {
                     Command::Open | Command::Close => {
                         let plain = command == Command::Open;
@@ -279,11 +319,13 @@ impl Plane {
         let size = u32::from(own.config.mtu) + overhead(own.own.is_ipv6());
         let paths = state.peers.iter().filter_map(|(address, peer)| {
             let node = table.peers.get(&peer.node_id)?;
-            let remedy = state.error.clone().or_else(|| {
-                Some(peer.monitor.obstacle()?.remedy(&own.uplink, own.own.port(), size))
-            });
-            let path =
-                PlainPath { node: node.hostname.clone(), reading: maps.read(*address), remedy };
+            let remedy = state
+                .error
+                .clone()
+                .or_else(|| Some(peer.path.obstacle()?.remedy(&own.uplink, own.own.port(), size)));
+            let reading = maps.read(*address);
+            let is_usable = reading.is_open || remedy.is_none() && peer.path.is_on_standby();
+            let path = PlainPath { node: node.hostname.clone(), reading, is_usable, remedy };
             Some((node.public_key.clone(), path))
         });
         paths.collect()
@@ -295,7 +337,7 @@ impl Plane {
         let unresponsive = self.desired.lock().unresponsive.clone();
         let mut remedies = BTreeSet::new();
         for (key, path) in paths {
-            if path.reading.is_open {
+            if path.is_usable {
                 health.open.push(path.node);
             } else if let Some(remedy) = path.remedy.filter(|_| !unresponsive.contains(&key)) {
                 health.closed.push(path.node);
