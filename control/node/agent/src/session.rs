@@ -422,3 +422,6 @@ fn tls_of(certificate: &NodeCertificate) -> Tls {
 fn message(kind: agent_message::Kind) -> AgentMessage {
     AgentMessage { kind: Some(kind) }
 }
+
+#[cfg(test)]
+mod tests;
