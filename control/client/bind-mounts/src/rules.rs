@@ -6,6 +6,7 @@
 //! | `relatives` | or which mount of the stack's former name? |
 //! | `left` | would it leave that mount's data behind? |
 //! | `compose` | or the data that the project had under Compose? |
+//! | `leftovers` | or may have had, in a directory that nothing points to? |
 //! | `anonymous` | which service gets the anonymous volumes of a former one? |
 //! | `writers` | does something outside the files write its data? |
 //! | `external` | does an external volume exist? |
@@ -13,6 +14,7 @@ mod anonymous;
 mod compose;
 mod external;
 mod left;
+mod leftovers;
 pub(crate) mod lineage;
 mod relatives;
 mod writers;

@@ -200,6 +200,11 @@ impl Stack {
         is_scaled || !service.mounts().iter().all(is_unchanged)
     }
 
+    /// Whether the cluster has any of its services.
+    pub(crate) fn is_deployed(&self) -> bool {
+        !self.orphans.is_empty() || self.services.iter().any(|service| service.deployed.is_some())
+    }
+
     /// The name that Compose gives a volume by default.
     pub(crate) fn compose_volume(&self, volume: &Volume) -> String {
         format!("{}_{}", self.project, volume.key)

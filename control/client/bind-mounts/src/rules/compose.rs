@@ -53,6 +53,7 @@ impl<'a> Guard<'a> {
         }
         let traces = self.traces();
         let mut new = Vec::new();
+        let mut untraced = Vec::new();
         let first: HashSet<_> =
             first.iter().map(|used| [&used.record.service, &used.record.target]).collect();
         // A takeover that was undone leaves a revision, but the data is with the project again.
@@ -72,9 +73,13 @@ impl<'a> Guard<'a> {
                 {
                     new.push(*used)
                 }
+                None if first.contains(&[&used.record.service, &used.record.target]) => {
+                    untraced.push(*used);
+                }
                 None => {}
             }
         }
+        self.check_leftovers(&untraced, all, &traces.adopted);
         let named: HashSet<_> =
             all.iter().map(|used| [&used.record.service, &used.record.target]).collect();
         for ([service, target], trace) in &traces.mounts {
@@ -244,9 +249,7 @@ impl<'a> Guard<'a> {
     /// `None` if this command cannot take over the project.
     pub(super) fn take_over(&self, project: &str) -> Option<Remedy> {
         let stack = self.facts.stack;
-        let is_deployed = !stack.orphans.is_empty()
-            || stack.services.iter().any(|service| service.deployed.is_some());
-        if is_deployed || stack.is_rollback || stack.adoption.is_some() {
+        if stack.is_deployed() || stack.is_rollback || stack.adoption.is_some() {
             return None;
         }
         let intention = "To stop the Compose project and continue with its data (as an admin)";
