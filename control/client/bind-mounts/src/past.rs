@@ -5,6 +5,7 @@ use crate::{
 };
 use shoal_files::ROOT;
 use shoal_model::{
+    Timestamp,
     binds::{FilesImage, is_system_path},
     data::{Conversion, DataId, project_files},
     docker::{self, MountType},
@@ -38,6 +39,8 @@ pub(crate) struct Past<'a> {
     pub(crate) in_use: HashSet<String>,
     /// The same without orphans.
     current: HashSet<String>,
+    /// When the revision of each age began.
+    starts: HashMap<u32, Timestamp>,
     conversions: PathMap<&'a Conversion>,
     /// The read-only files of orphans, by their software and target.
     pub(crate) sent: HashMap<(Option<&'a str>, &'a str), FilesImage>,
@@ -69,6 +72,7 @@ impl<'a> Past<'a> {
             }
         }
         for earlier in own {
+            past.starts.insert(earlier.age, earlier.started);
             let former = past.today(&stack.name, earlier);
             past.by_source
                 .entry(&earlier.record.source)
@@ -105,7 +109,7 @@ impl<'a> Past<'a> {
     }
 
     /// A revision's mount, with the volume that has its data since a conversion.
-    pub(crate) fn today(&self, stack: &str, past: &PastMount) -> Former<'a> {
+    pub(crate) fn today(&self, stack: &str, past: &'a PastMount) -> Former<'a> {
         let mut record = past.record.clone();
         let mut since = None;
         while let Some(conversion) =
@@ -118,7 +122,12 @@ impl<'a> Past<'a> {
                 root.map_or(conversion.volume.to_string(), |root| spelled(&joined(&root, &below)));
             record.data = conversion.volume.clone();
         }
-        Former { record, age: past.age, mount: None, software: None, is_inactive: false }
+        Former { record, age: past.age, mount: None, software: past.software(), is_inactive: false }
+    }
+
+    /// Whether another stack of the project was deployed after this stack last had the mount.
+    pub(crate) fn is_superseded(&self, own: &Former<'_>, relative: &PastMount) -> bool {
+        self.starts.get(&own.age).is_some_and(|started| *started < relative.started)
     }
 
     fn conversion_of(&self, record: &MountRecord) -> Option<&'a Conversion> {

@@ -1,7 +1,7 @@
 //! What a client and a manager tell each other about a stack's data.
 mod history;
 
-use crate::{PathMap, objection::listed};
+use crate::{PathMap, objection::listed, past::software};
 use serde::{Deserialize, Serialize};
 use shoal_files::{PathKind, PathReport};
 use shoal_model::{
@@ -9,6 +9,7 @@ use shoal_model::{
     data::{AnonymousOwner, Conversion, DataId},
     docker,
     engines::EngineReport,
+    protection::Protection,
     stacks::MountRecord,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,8 +67,13 @@ pub struct Survey {
     pub files: Vec<String>,
     /// The mounts of the stack's revisions, newest first, and the last mounts of the project's other stacks.
     pub earlier: Vec<PastMount>,
+    /// The stacks that ran while each of the project's stacks was deployed. `earlier` and `owners`
+    /// leave out this stack's companions, because they have their own data.
+    pub companions: BTreeMap<String, BTreeSet<String>>,
     /// The finished conversions of any of this data.
     pub conversions: Vec<Conversion>,
+    /// The backups and standbys that any of this data has, also from removed services.
+    pub protections: Vec<Protection>,
     /// The kept anonymous volumes of these stacks, newest first.
     pub owners: Vec<Owner>,
     /// The services of other stacks that write any of this data.
@@ -92,6 +98,14 @@ pub struct PastMount {
     pub age: u32,
     /// The mount.
     pub record: MountRecord,
+    /// Its service's image, if the revision lists it.
+    pub image: Option<String>,
+}
+
+impl PastMount {
+    pub(crate) fn software(&self) -> Option<&str> {
+        software(&self.stack, self.image.as_ref()?)
+    }
 }
 
 /// One service's kept anonymous volumes.
@@ -106,6 +120,10 @@ pub struct Owner {
     pub service: String,
     /// Whether it was removed.
     pub is_removed: bool,
+    /// Its image, if its stack's last revision has the service.
+    pub image: Option<String>,
+    /// The slot whose volumes a single replica gets.
+    pub slot: u64,
     /// The volumes that nodes have.
     pub volumes: BTreeSet<DataId>,
 }
@@ -185,6 +203,14 @@ pub struct KeepPath {
 }
 
 impl Survey {
+    /// Whether two stacks have run side by side.
+    pub(crate) fn are_companions(&self, one: &str, other: &str) -> bool {
+        let lists = |stack: &str, name: &str| {
+            self.companions.get(stack).is_some_and(|names| names.contains(name))
+        };
+        lists(one, other) || lists(other, one)
+    }
+
     pub(crate) fn report(&self, node: &NodeId, path: &str) -> Option<&PathReport> {
         self.nodes.get(node)?.paths.get(path)
     }

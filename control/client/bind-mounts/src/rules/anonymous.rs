@@ -32,6 +32,8 @@ enum Likeness<'a> {
     RemovedTarget(String),
     /// A removed service of another stack had this name within its stack.
     RemovedName(Option<&'a str>),
+    /// A service with this software was removed after its stack's last deployment.
+    RemovedSoftware(Option<&'a str>),
 }
 
 impl<'a> Guard<'a> {
@@ -155,6 +157,11 @@ impl<'a> Guard<'a> {
             _ => {}
         }
         for target in anonymous_targets(service.mounts()) {
+            // A rollback keeps the named data that has replaced the volume.
+            if self.plan.services.get(name).is_some_and(|change| change.mounts.contains_key(target))
+            {
+                continue;
+            }
             let record = self.anonymous_record(name, owner, target);
             let is_new = !owner.volumes.contains(&record.data);
             self.plan.mounts.push(PlannedMount { record, is_new });
@@ -162,7 +169,7 @@ impl<'a> Guard<'a> {
     }
 
     fn anonymous_record(&self, service: &str, owner: &Owner, target: &str) -> MountRecord {
-        let data = owner.id.volume(1, target);
+        let data = owner.id.volume(owner.slot, target);
         MountRecord {
             service: service.to_owned(),
             target: target.to_owned(),
@@ -213,12 +220,15 @@ fn likenesses<'a>(
             let by_target = digests.map(|digest| Likeness::Target(software, digest));
             by_target.chain(is_from_image.then_some(Likeness::Software(software))).collect()
         }
-        None if owner.is_removed && owner.stack == stack => {
-            digests.map(Likeness::RemovedTarget).collect()
-        }
         None if owner.is_removed => {
-            let name = Likeness::RemovedName(owner.service.strip_prefix(&owner.stack));
-            digests.map(Likeness::RemovedTarget).chain([name]).collect()
+            let mut all: HashSet<_> = digests.map(Likeness::RemovedTarget).collect();
+            if owner.stack != stack {
+                all.insert(Likeness::RemovedName(owner.service.strip_prefix(&owner.stack)));
+            }
+            if let Some(image) = &owner.image {
+                all.insert(Likeness::RemovedSoftware(software(&owner.stack, image)));
+            }
+            all
         }
         _ => HashSet::new(),
     }
@@ -233,6 +243,7 @@ fn sought<'a>(stack: &str, service: &'a Service) -> Vec<Likeness<'a>> {
     all.push(Likeness::Software(software));
     all.extend(anonymous_targets(service.mounts()).map(digest).map(Likeness::RemovedTarget));
     all.push(Likeness::RemovedName(service.name.strip_prefix(stack)));
+    all.push(Likeness::RemovedSoftware(software));
     all
 }
 

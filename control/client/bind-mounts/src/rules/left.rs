@@ -24,26 +24,38 @@ impl Guard<'_> {
         let facts = self.facts;
         let unnamed = unnamed_uses(facts, self.plan);
         let mut lineage = Lineage::of(facts, uses);
-        let relatives = Relatives::of(facts, uses.iter().chain(&unnamed));
+        let mut relatives = Relatives::of(facts, uses.iter().chain(&unnamed));
         let mut first = Vec::new();
         for used in uses {
             let former = lineage.predecessor(used);
             let anonymous = self.anonymous_predecessor(used, owners, former);
-            if let Some(former) = anonymous.as_ref().or(former) {
-                self.compare(used, former);
-            } else if let Some(relative) = relatives.counterpart(used) {
+            let own = anonymous.as_ref().or(former);
+            let relative = relatives.counterpart(used);
+            let relative = relative.filter(|relative| self.is_newer(relative, own));
+            if let Some(relative) = relative {
                 self.compare_with_relative(used, relative);
-            } else {
-                first.push(used);
+            }
+            match own {
+                Some(own) if relative.is_none_or(|relative| relative.is_running) => {
+                    self.compare(used, own)
+                }
+                None if relative.is_none() => first.push(used),
+                _ => {}
             }
             self.check_spread(used);
         }
         for used in &unnamed {
             let former = lineage.named_predecessor(used);
-            let relative = relatives.counterpart(used).filter(|relative| !relative.is_running);
-            let relative = relative.map(|relative| facts.past.today(&facts.stack.name, relative));
-            if let Some(former) = former.or(relative.as_ref())
-                && self.anonymous_predecessor(used, owners, Some(former)).is_none()
+            let anonymous = self.anonymous_predecessor(used, owners, former);
+            let own = anonymous.as_ref().or(former);
+            let relative = relatives.counterpart(used);
+            if let Some(relative) = relative
+                && !relative.is_running
+                && self.is_newer(relative, own)
+            {
+                self.check_unnamed(used, &facts.past.today(&facts.stack.name, relative));
+            } else if let Some(former) = former
+                && anonymous.is_none()
             {
                 self.check_unnamed(used, former);
             }
@@ -57,6 +69,11 @@ impl Guard<'_> {
             self.note(Weight::Warning, text);
         }
         first
+    }
+
+    /// A stack that returns to a former name continues its last name's data, and not its own.
+    fn is_newer(&self, relative: &PastMount, own: Option<&Former<'_>>) -> bool {
+        own.is_none_or(|own| self.facts.past.is_superseded(own, relative))
     }
 
     fn compare(&mut self, used: &Use<'_>, former: &Former<'_>) {
@@ -102,6 +119,9 @@ impl Guard<'_> {
         let is_opaque = new.data.host_path().is_none()
             && local_volume(&used.mount).is_none()
             && !is_template(used);
+        if is_equal && new.is_writable && used.service.replicas == Replicas::Single {
+            self.pass_backups(used.service, old);
+        }
         if is_equal || is_opaque || facts.is_adopted(&new.data) || is_filled && !is_stale {
             let text =
                 format!("{subject}: {} replaces {place}, whose data is not copied", new.data);
@@ -227,6 +247,11 @@ impl Guard<'_> {
         let source = match &old.data {
             DataId::HostPath(_) => self.facts.place_of(old),
             DataId::ProjectFiles(name) if name.starts_with(&prefix) => old.source.clone(),
+            // Mounted by its name, such a volume would show the data in a subdirectory.
+            DataId::ProjectFiles(_) => {
+                let step = format!("# deploy under the stack name of {}", old.service);
+                return Remedy::step("To keep using that data", step);
+            }
             volume => match volume.strip_prefix(&prefix) {
                 Some(key) => format!("the volume {key}"),
                 None => format!("a volume with `name: {volume}`"),
@@ -235,7 +260,7 @@ impl Guard<'_> {
         Remedy::step(MOUNT_AGAIN, format!("# in {}, mount {source} at {target}", service.name))
     }
 
-    /// The directory of a running service was moved, but not to where this checkout expects it.
+    /// The directory of a service was moved, but not to where this checkout expects it.
     fn check_vanished(&mut self, used: &Use<'_>, former: &Former<'_>, found: &PathReport) {
         let old = &former.record;
         let new = &used.record;
@@ -249,15 +274,14 @@ impl Guard<'_> {
         }
         let MountRecord { service, target, data, .. } = &used.record;
         let place = self.facts.place_of(old);
-        // Whoever has removed the stack and its directory probably wants to start again.
-        if has_arrived || former.age > 0 && !self.facts.stack.is_rollback || self.may_leave(old) {
+        if has_arrived || self.may_leave(old) {
             if !has_arrived || found.kind == PathKind::Empty {
                 self.note(
                     Weight::Warning,
                     format!("{service}: {place} is gone, and {data} is empty"),
                 );
             }
-            return self.pass_backups(used.service, &old.service);
+            return self.pass_backups(used.service, old);
         }
         let danger = format!(
             "{service} at {target} would get empty storage ({data}), and {place} has been moved or deleted"
@@ -270,17 +294,23 @@ impl Guard<'_> {
         );
     }
 
-    /// Managers pass backups on by the data's name or the service's, and here both have changed.
-    fn pass_backups(&mut self, service: &Service, former: &str) {
-        let Some(orphan) = self.facts.orphans.get(former) else { return };
-        if service.labels.contains_key(BACKUP) {
+    /// Managers pass backups on by the data's name or within one service, and neither applies here.
+    fn pass_backups(&mut self, service: &Service, old: &MountRecord) {
+        let facts = self.facts;
+        if service.labels.contains_key(BACKUP) || service.deployed_label(BACKUP).is_some() {
             return;
         }
+        let of_orphan = facts.orphans.get(&*old.service).map(|orphan| &orphan.deployed.labels);
+        let records = facts.survey.protections.iter();
+        let left =
+            records.filter(|record| record.volume == old.data && record.service == old.service);
+        let Some(labels) = of_orphan.into_iter().chain(left.map(|record| &record.labels)).next()
+        else {
+            return;
+        };
         let change = self.plan.services.entry(service.name.clone()).or_default();
         for name in [BACKUP, BACKUP_KEEP, BACKUP_EXCLUDE] {
-            change
-                .labels
-                .extend(orphan.deployed.labels.get(name).map(|value| (name, value.clone())));
+            change.labels.extend(labels.get(name).map(|value| (name, value.clone())));
         }
     }
 
@@ -291,7 +321,9 @@ impl Guard<'_> {
         let old = &former.record;
         if !relative.is_running {
             self.compare(used, &former);
-        } else if old.data != used.record.data && self.is_new(&used.record) {
+        } else if old.data != used.record.data
+            && (self.is_new(&used.record) || facts.past.is_stale(&used.record.data))
+        {
             let text = format!(
                 "{} starts without the data of {} in {}, although both stacks come from the project {}",
                 used.record.service, old.service, old.data, facts.stack.project
@@ -306,7 +338,7 @@ impl Guard<'_> {
         if self.may_leave(old) || former.mount.is_some_and(is_disposable) {
             return;
         }
-        if self.facts.content_of(old).may_exist() || former.age == 0 && self.facts.is_gone(old) {
+        if self.facts.content_of(old).may_exist() || self.facts.is_gone(old) {
             let MountRecord { service, target, .. } = &used.record;
             let place = self.facts.place_of(old);
             let danger = format!(

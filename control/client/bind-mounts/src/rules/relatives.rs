@@ -1,56 +1,106 @@
-//! Finds a new stack's mounts in the stack that was last deployed from the same project.
+//! Finds a new service's mounts in the stack that was last deployed from the same project.
 //!
 //! Unrelated projects often have one name, such as `app`. So a stack only counts if a mount has the
-//! same target, and the same service or source.
+//! same target, and the same service, source or software.
 use super::Use;
-use crate::{PastMount, storage::Facts};
+use crate::{PastMount, past::software, storage::Facts};
 use shoal_model::{data::DataId, stacks::MountRecord};
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
+
+/// What two mounts have in common besides their target.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Likeness<'a> {
+    /// The service's name within its stack.
+    Service(&'a str),
+    Source(&'a str),
+    /// `None` for a built or unknown image, which may be any software.
+    Software(Option<&'a str>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Key<'a> {
+    target: &'a str,
+    likeness: Likeness<'a>,
+}
 
 pub(super) struct Relatives<'a> {
     stack: &'a str,
-    by_key: HashMap<[&'a str; 2], &'a PastMount>,
-    /// That stack's other mounts, by their targets.
-    unmatched: HashMap<&'a str, &'a PastMount>,
+    mounts: HashMap<Key<'a>, VecDeque<&'a PastMount>>,
 }
 
 impl<'a> Relatives<'a> {
-    pub(super) fn of<'u>(
-        facts: &Facts<'a>,
-        uses: impl Iterator<Item = &'u Use<'u>>,
-    ) -> Relatives<'a> {
+    pub(super) fn of(facts: &Facts<'a>, uses: impl Iterator<Item = &'a Use<'a>>) -> Relatives<'a> {
         let stack = facts.stack.name.as_str();
-        let wanted: HashSet<_> = uses.flat_map(|used| keys(stack, &used.record)).collect();
-        let is_wanted = |past: &PastMount| {
-            keys(&past.stack, &past.record).iter().any(|key| wanted.contains(key))
-        };
+        let wanted: HashSet<_> = uses.flat_map(|used| sought(stack, used)).collect();
         let others = facts.survey.earlier.iter().filter(|past| {
             past.stack != stack && !matches!(past.record.data, DataId::Anonymous(_))
         });
-        let newest = others.clone().filter(|past| is_wanted(past)).max_by_key(|past| past.started);
-        let mut relatives = Relatives { stack, by_key: HashMap::new(), unmatched: HashMap::new() };
-        for past in others.filter(|past| newest.is_some_and(|newest| newest.stack == past.stack)) {
-            if is_wanted(past) {
-                relatives.by_key.extend(keys(&past.stack, &past.record).map(|key| (key, past)));
-            } else {
-                relatives.unmatched.insert(&past.record.target, past);
+        let related = others.clone().filter(|past| !common_keys(past, &wanted).is_empty());
+        let chosen = choose(facts, related);
+        tracing::debug!(stack, ?chosen, "looked for the stack's former name");
+        let mut mounts: HashMap<_, VecDeque<_>> = HashMap::new();
+        for past in others.filter(|past| chosen == Some(&past.stack)) {
+            let mut keys = common_keys(past, &wanted);
+            if keys.is_empty() {
+                keys.push(software_key(None, &past.record));
+            }
+            for key in keys {
+                mounts.entry(key).or_default().push_back(past);
             }
         }
-        relatives
+        Relatives { stack, mounts }
     }
 
-    pub(super) fn counterpart(&self, used: &'a Use<'_>) -> Option<&'a PastMount> {
+    pub(super) fn counterpart(&mut self, used: &'a Use<'_>) -> Option<&'a PastMount> {
         if used.service.deployed.is_some() {
             return None;
         }
-        let matched =
-            keys(self.stack, &used.record).into_iter().find_map(|key| self.by_key.get(&key));
-        matched.or(self.unmatched.get(&*used.record.target)).copied()
+        let key = sought(self.stack, used).into_iter().find(|key| self.mounts.contains_key(key))?;
+        // Two renamed databases must not both be offered the first one's data.
+        let alike = self.mounts.get_mut(&key)?;
+        alike.rotate_left(1);
+        alike.back().copied()
     }
 }
 
-fn keys<'r>(stack: &str, record: &'r MountRecord) -> [[&'r str; 2]; 2] {
-    // The underscore stays, and tells a service from a volume of the same name.
+/// The newest stack. One that still runs was not renamed, but a stack that ran beside it may be.
+fn choose<'a>(
+    facts: &Facts<'_>,
+    related: impl Iterator<Item = &'a PastMount> + Clone,
+) -> Option<&'a String> {
+    let newest = related.clone().max_by_key(|past| past.started)?;
+    let removed = related.filter(|past| {
+        newest.is_running
+            && !past.is_running
+            && facts.survey.are_companions(&past.stack, &newest.stack)
+    });
+    Some(&removed.max_by_key(|past| past.started).unwrap_or(newest).stack)
+}
+
+/// The closest likeness first.
+fn sought<'a>(stack: &str, used: &'a Use<'_>) -> [Key<'a>; 4] {
+    let [service, source] = name_keys(stack, &used.record);
+    let software = software(stack, &used.service.image);
+    [service, source, software_key(software, &used.record), software_key(None, &used.record)]
+}
+
+/// The software only counts for a mount that has kept none of its names.
+fn common_keys<'a>(past: &'a PastMount, wanted: &HashSet<Key<'a>>) -> Vec<Key<'a>> {
+    let mut keys = name_keys(&past.stack, &past.record).to_vec();
+    keys.retain(|key| wanted.contains(key));
+    let by_software = software_key(past.software(), &past.record);
+    if keys.is_empty() && past.record.is_writable && wanted.contains(&by_software) {
+        keys.push(by_software);
+    }
+    keys
+}
+
+fn name_keys<'a>(stack: &str, record: &'a MountRecord) -> [Key<'a>; 2] {
     let service = record.service.strip_prefix(stack).unwrap_or(&record.service);
-    [[service, &record.target], [&record.source, &record.target]]
+    [Likeness::Service(service), Likeness::Source(&record.source)]
+        .map(|likeness| Key { target: &record.target, likeness })
+}
+
+fn software_key<'a>(software: Option<&'a str>, record: &'a MountRecord) -> Key<'a> {
+    Key { target: &record.target, likeness: Likeness::Software(software) }
 }

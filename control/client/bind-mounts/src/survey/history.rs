@@ -5,8 +5,9 @@ use shoal_labels::{CRONJOB_SCHEDULE, SCHEDULE};
 use shoal_model::{
     Mode, RecordError, Service, State, TaskState,
     data::{AnonymousOwner, CONVERSIONS, DataId, FORMER_OWNERS},
+    protection::PROTECTIONS,
     stack_in,
-    stacks::{HISTORIES, history, running_stacks, services_of},
+    stacks::{history, of_project, running_stacks, services_of},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +20,18 @@ impl Survey {
         sees: &dyn Fn(&str) -> bool,
     ) -> Result<Survey, RecordError> {
         let mut survey = Survey::default();
-        let mut stacks = BTreeSet::from([request.stack.as_str()]);
-        for (stack, stored) in HISTORIES.entries(state) {
-            let mut projects = stored.revisions.iter().map(|revision| &revision.origin.project);
-            if projects.rfind(|project| !project.is_empty()) == Some(&request.project) {
-                stacks.insert(stack);
+        let mut relatives = BTreeSet::from([request.stack.clone()]);
+        let sees_stack = |stack: &str| sees(&format!("{stack}_service"));
+        for (stack, mut stored) in of_project(state, &request.project) {
+            relatives.insert(stack.to_owned());
+            if sees_stack(stack) {
+                stored.companions.retain(|other| sees_stack(other));
+                survey.companions.insert(stack.to_owned(), stored.companions);
             }
         }
+        let mut stacks = BTreeSet::from_iter(relatives.iter().map(String::as_str));
+        stacks.retain(|stack| !survey.are_companions(stack, &request.stack));
+        let mut last_images = BTreeMap::new();
         let running = running_stacks(state);
         for stack in &stacks {
             let is_own = *stack == request.stack;
@@ -41,23 +47,35 @@ impl Survey {
                             is_running,
                             started: revision.started,
                             age,
+                            image: revision.content.programs.get(&record.service).cloned(),
                             record,
                         });
                     }
                 }
+                if age == 1 {
+                    last_images.extend(revision.content.programs);
+                }
             }
         }
-        survey.add_owners(state, &stacks, sees);
-        let stacks = BTreeSet::from_iter(stacks.into_iter().map(str::to_owned));
+        survey.add_owners(state, &stacks, &last_images, sees)?;
         let earlier = survey.earlier.iter().map(|past| &past.record.data);
         let anonymous = survey.owners.iter().flat_map(|owner| &owner.volumes);
         earlier.chain(anonymous).for_each(|data| request.add(data));
         survey.add_conversions(state, request);
-        survey.add_neighbours(state, request, &stacks, sees);
+        let known = request.data();
+        survey.protections = PROTECTIONS.values(state);
+        survey.protections.retain(|record| known.has(&record.volume) && sees(&record.service));
+        survey.add_neighbours(state, request, &relatives, sees);
         Ok(survey)
     }
 
-    fn add_owners(&mut self, state: &State, stacks: &BTreeSet<&str>, sees: &dyn Fn(&str) -> bool) {
+    fn add_owners(
+        &mut self,
+        state: &State,
+        stacks: &BTreeSet<&str>,
+        images: &BTreeMap<String, String>,
+        sees: &dyn Fn(&str) -> bool,
+    ) -> Result<(), RecordError> {
         let mut volumes: BTreeMap<AnonymousOwner, BTreeSet<_>> = BTreeMap::new();
         let descriptions = state.nodes.values().flat_map(|node| &node.description);
         for name in descriptions.flat_map(|description| &description.volumes) {
@@ -66,33 +84,38 @@ impl Survey {
                 volumes.entry(owner).or_default().insert(data);
             }
         }
-        let mut add = |id: AnonymousOwner, service: &str, stack: Option<&str>, is_removed| {
-            if let Some(volumes) = volumes.remove(&id)
-                && let Some(stack) = stack.filter(|stack| stacks.contains(stack))
-                && sees(service)
-            {
-                let service = service.to_owned();
-                self.owners.push(Owner {
-                    id,
-                    stack: stack.to_owned(),
-                    service,
-                    is_removed,
-                    volumes,
-                });
-            }
-        };
+        let mut add =
+            |id: AnonymousOwner, service: &str, stack: Option<&str>, live: Option<&Service>| {
+                if let Some(volumes) = volumes.remove(&id)
+                    && let Some(stack) = stack.filter(|stack| stacks.contains(stack))
+                    && sees(service)
+                {
+                    let service = service.to_owned();
+                    self.owners.push(Owner {
+                        image: images.get(&service).cloned(),
+                        slot: id.first_slot(state, live)?,
+                        id,
+                        stack: stack.to_owned(),
+                        service,
+                        is_removed: live.is_none(),
+                        volumes,
+                    });
+                }
+                Ok::<(), RecordError>(())
+            };
         for service in state.services.values() {
             if let Some(id) = AnonymousOwner::kept_by(service) {
-                add(id, service.name(), stack_in(service.spec.labels.as_ref()), false);
+                add(id, service.name(), stack_in(service.spec.labels.as_ref()), Some(service))?;
             }
         }
         let mut removed = FORMER_OWNERS.entries(state);
         removed.sort_by_key(|(_, former)| std::cmp::Reverse(former.removed));
         for (id, former) in removed {
             if let Some(id) = AnonymousOwner::parse(id) {
-                add(id, &former.service, former.stack.as_deref(), true);
+                add(id, &former.service, former.stack.as_deref(), None)?;
             }
         }
+        Ok(())
     }
 
     fn add_conversions(&mut self, state: &State, request: &mut SurveyRequest) {

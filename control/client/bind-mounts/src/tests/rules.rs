@@ -213,6 +213,7 @@ fn the_revision_of_an_undone_takeover_does_not_hide_the_project_s_volume() {
         is_running: false,
         started: Default::default(),
         age: 1,
+        image: None,
         record,
     });
     case.engines("n2").volumes.push(EngineVolume {
@@ -258,6 +259,7 @@ fn a_deployer_stays_with_the_recorded_path_without_a_warning() {
         is_running: false,
         started: Default::default(),
         age: 1,
+        image: None,
         record: record("shop_db"),
     });
     let plan = plan(&case.stack, &case.survey, &mut case.local).unwrap();
@@ -395,4 +397,47 @@ fn ten_times_the_services_cost_at_most_twelve_times_as_much() {
     });
     println!("100 services: {small:?}; 1,000 services: {tenfold:?}");
     shoal_test_support::timing::at_most(tenfold, small * 12, "planning the data of 1,000 services");
+}
+
+#[test]
+fn any_trace_of_a_project_that_is_down_stops_a_laptop_s_first_deployment() {
+    let traces: [fn(&mut EngineReport); 5] = [
+        |node| node.volumes.push(EngineVolume { name: "old_cache".into(), ..Default::default() }),
+        |node| node.projects = ["old".into()].into(),
+        |node| node.images = ["old-db:latest".into()].into(),
+        |node| node.images = ["postgres:latest".into()].into(),
+        |node| node.docker = DockerState::Unreadable("denied".into()),
+    ];
+    for trace in traces {
+        let mut case = Case::outside();
+        case.stack.project = "old".into();
+        case.service("shop_db", &["./data:/d"]).image = "docker.io/library/postgres".into();
+        case.engines("n1").images = ["older-db:latest".into(), "postgres:9".into()].into();
+        let plan = case.plan().unwrap();
+        assert!(warns(&plan, "./data will start empty"));
+        assert!(warns(&plan, "there with --leave-data shop_project-path.data"));
+        trace(case.engines("n2"));
+        case.advises("docker compose -p old create");
+        assert!(case.refusal().contains("deploy --leave-data ./data"));
+        case.stack.consents.leave_data.push("./data".into());
+        assert!(!warns(&case.plan().unwrap(), "start empty"));
+    }
+}
+
+#[test]
+fn only_its_software_ties_a_mount_to_a_stack_with_other_names() {
+    let mut case = Case::outside();
+    case.has("n2", DATA, "rows");
+    case.survey.earlier.push(PastMount {
+        stack: "old".into(),
+        is_running: false,
+        started: Default::default(),
+        age: 1,
+        image: Some("postgres:16".into()),
+        record: record("old_db"),
+    });
+    case.service("shop_store", &["shop_rows:/d"]).image = "minio".into();
+    case.plan().unwrap();
+    case.stack.services[0].image = "postgres:17".into();
+    case.advises("shoal volume convert /srv/shop/data shop_rows");
 }
