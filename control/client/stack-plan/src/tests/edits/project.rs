@@ -28,7 +28,7 @@ pub(super) struct Program {
 #[derive(Clone, Debug)]
 pub(super) struct ComposeFile {
     pub(super) stack: String,
-    programs: [Program; 3],
+    pub(super) programs: [Program; 3],
     has_external: bool,
 }
 
@@ -51,12 +51,16 @@ impl ComposeFile {
     /// Names come from a small set, so that edits are often undone later.
     pub(super) fn edit(&mut self, random: &mut SmallRng) {
         let program = &mut self.programs[random.random_range(0..3)];
-        match random.random_range(0..12) {
+        match random.random_range(0..14) {
             0..3 => program.name = (program.name + random.random_range(1..3)) % 3,
             3..6 => program.source = (program.source + random.random_range(1..3)) % 3,
             6..9 => program.kind = any_kind(program.image, random),
             9..11 if program.image == "web" => program.replicas = random.random_range(0..4),
             9..11 => program.replicas = 1 - program.replicas,
+            11..13 => {
+                program.name = (program.name + 1) % 3;
+                program.source = (program.source + 1) % 3;
+            }
             _ => self.has_external = !self.has_external,
         }
     }
@@ -100,6 +104,11 @@ impl ComposeFile {
 }
 
 impl Program {
+    /// Where its data is within the project, unless that is in a volume.
+    pub(super) fn directory(&self) -> Option<String> {
+        (self.kind == Kind::Path).then(|| format!("{}-data{}", self.image, self.source))
+    }
+
     fn mount(&self) -> String {
         let Program { image, source, .. } = self;
         match self.kind {

@@ -43,8 +43,6 @@ pub(super) struct User {
     /// By image.
     memories: BTreeMap<String, Memory>,
     has_key: bool,
-    /// Whether the directory has moved since the last deployment.
-    has_moved: bool,
 }
 
 impl User {
@@ -56,44 +54,58 @@ impl User {
             disabled,
             memories: BTreeMap::new(),
             has_key: false,
-            has_moved: false,
         }
     }
 
     pub(super) fn work(&mut self) -> Result<(), Harm> {
         let mut deployed = ComposeFile::new(&mut self.random);
-        for round in 0..ROUNDS {
+        if self.random.random_bool(0.1) {
+            self.run_under_compose(&deployed);
+        }
+        for _ in 0..ROUNDS {
             let mut file = deployed.clone();
-            let mut edits = if round == 0 { 0 } else { self.random.random_range(0..3) };
+            let edits =
+                if self.world.revisions.is_empty() { 0 } else { self.random.random_range(0..3) };
             match self.random.random_range(0..10) {
-                0 | 1 if round > 0 => {
+                0 | 1 if self.world.revisions.contains_key(&file.stack) => {
                     self.roll_back(&file.stack)?;
                     continue;
                 }
-                // A removed stack whose directory is gone looks like one that was deleted on purpose.
-                2 if !self.has_moved => {
+                2 | 3 if !self.world.revisions.is_empty() => {
+                    if self.random.random_bool(0.2) {
+                        self.move_directory();
+                    }
                     self.remove_stack(&file.stack);
                     if self.random.random() {
-                        file.stack = format!("shop{round}");
+                        file.stack = format!("shop{}", self.random.random_range(0..3));
                     }
-                    // Nothing would tie a mount to its past if all of its names changed at once.
-                    edits = edits.min(1);
                 }
-                3 if !self.world.running.is_empty() => {
-                    self.has_moved = true;
-                    self.world.move_directory();
-                    self.diary.push(format!("moves the directory to {}", self.world.directory));
-                }
+                4 if !self.world.revisions.is_empty() => self.move_directory(),
                 _ => {}
             }
             (0..edits).for_each(|_| file.edit(&mut self.random));
             if self.deploy(&file)? {
                 self.diary.push("deployed".into());
                 deployed = file;
-                self.has_moved = false;
             }
         }
         Ok(())
+    }
+
+    /// `compose down` leaves the project's directories, and nothing that points to them.
+    fn run_under_compose(&mut self, file: &ComposeFile) {
+        self.diary.push("runs Compose, and takes it down".into());
+        for program in &file.programs {
+            let Some(directory) = program.directory() else { continue };
+            let data = format!("{}/{directory}", self.world.directory);
+            let files = self.world.leave_from_compose(&data).filled_files().cloned().collect();
+            self.memories.insert(program.image.into(), Memory { data, files, has_backups: false });
+        }
+    }
+
+    fn move_directory(&mut self) {
+        self.world.move_directory();
+        self.diary.push(format!("moves the directory to {}", self.world.directory));
     }
 
     /// Read-only files are part of the services, and go with them.
@@ -217,7 +229,8 @@ impl User {
         }
         if self.disabled.is_none() {
             let named = request.consents.leave_data.iter().map(|name| name.trim_end_matches("all"));
-            let named = Vec::from_iter(named);
+            let directory = format!("{}/", self.world.directory);
+            let named = Vec::from_iter(named.map(|name| name.replace("./", &directory)));
             self.memories
                 .retain(|_, memory| !named.iter().any(|name| memory.data.starts_with(name)));
         }
@@ -263,7 +276,8 @@ impl User {
     fn check_data(&mut self, name: &str) -> Result<(), Harm> {
         let mut spec = self.world.state.service_named(name).unwrap().spec.clone();
         let places = BTreeSet::from_iter(self.world.running[name].clone());
-        let memory = self.memories.entry(spec.image().to_owned()).or_default();
+        let memory =
+            self.memories.entry(spec.image().trim_end_matches(":latest").to_owned()).or_default();
         for place in &places {
             let present =
                 BTreeSet::from_iter(self.world.disks[place].files.filled_files().cloned());
@@ -312,5 +326,34 @@ fn add_flags(request: &mut Request, flags: &[&str]) {
             "--delete-files" => consents.delete_files.extend(words.next()),
             other => panic!("a remedy has the unknown flag {other}"),
         }
+    }
+}
+
+#[test]
+fn staging_and_production_return_to_their_own_data_in_any_order() {
+    for seed in 0..10 {
+        let mut user = User::new(seed, None);
+        let file = ComposeFile::new(&mut user.random);
+        let mut deploy = |stack: &str, removed: &[&str]| {
+            removed.iter().for_each(|stack| user.remove_stack(stack));
+            let mut file = file.clone();
+            file.stack = stack.into();
+            let directory = "/Laptop/shop".to_owned();
+            let stack = file.convert(&directory);
+            let request =
+                Request { stack, directory, resolve: Resolve::Never, ..Request::default() };
+            let cluster = user.world.cluster(&request);
+            let checkout = &mut Checkout { world: &mut user.world, machine: Machine::Laptop };
+            let plan = plan(&request, &cluster, checkout).map_err(|error| error.to_string())?;
+            user.memories.clear();
+            user.execute(&request, &plan).unwrap();
+            Ok::<_, String>(user.world.running.clone())
+        };
+        deploy("production", &[]).unwrap();
+        let before = deploy("staging", &[]).unwrap();
+        deploy("production", &["production", "staging"]).unwrap();
+        assert_eq!(deploy("staging", &[]).unwrap(), before);
+        let refusal = deploy("live", &["production"]).unwrap_err();
+        assert!(refusal.contains("the data of production_db0"), "{refusal}");
     }
 }

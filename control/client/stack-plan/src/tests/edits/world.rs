@@ -2,6 +2,7 @@
 use crate::{Cluster, LiveService, Plan, Request, Spec as _, Step};
 use shoal_bind_mounts::{Claim, NodeId, NodeSurvey, ServiceSurvey, Survey};
 use shoal_decisions::{
+    anonymous,
     conversion::{self, ConvertError},
     protection::{self, Omission},
 };
@@ -11,8 +12,9 @@ use shoal_model::{
     Availability, Change, DataFormat, Meta, Mode, Node, NodeDescription, NodeOverlay, NodeState,
     NodeStatus, Object, ObjectKind, Role, Service, State, Timestamp, VolumeClaim,
     binds::{FilesImage, seed_of},
-    data::{AnonymousOwner, ConversionStep, ConvertRequest, DataId},
+    data::{AnonymousOwner, ConversionStep, ConvertRequest, DataId, LAST_SLOTS, SlotNodes},
     docker::{MountType, ServiceSpec},
+    engines::EngineReport,
     stacks::{
         HISTORIES, History, Origin, Outcome, Outline, Revision, RevisionNumber, USES, Uses,
         services_of,
@@ -47,6 +49,8 @@ pub(super) struct World {
     pub(super) revisions: BTreeMap<String, Vec<Revision>>,
     /// The project's directory on its node.
     pub(super) directory: String,
+    /// What Compose has left on that node.
+    engines: Option<EngineReport>,
 }
 
 impl Place {
@@ -73,6 +77,15 @@ impl World {
 
     pub(super) fn files(&self, place: &Place) -> Option<&Tree> {
         self.disks.get(place).map(|stored| &stored.files)
+    }
+
+    /// A directory with a file on the project's node, and a network. The cluster knows neither.
+    pub(super) fn leave_from_compose(&mut self, path: &str) -> &Tree {
+        self.engines.get_or_insert_default().projects.insert("shop".into());
+        let mut files = Tree::empty_directory();
+        files.insert_file("content/old-row", path.as_bytes());
+        let stored = Stored { files, sent: SentFiles::default() };
+        &self.disks.entry(Place::new(PROJECT_NODE, path)).or_insert(stored).files
     }
 
     /// Running containers keep the directories that they have mounted.
@@ -111,6 +124,9 @@ impl World {
                 is_available: true,
                 ..NodeSurvey::default()
             };
+            if node.id == PROJECT_NODE {
+                found.engines.clone_from(&self.engines);
+            }
             found.paths.extend(asked.paths.iter().map(look));
             if let Some(directory) =
                 found.paths.get_mut(&self.directory).filter(|_| node.id == PROJECT_NODE)
@@ -194,7 +210,7 @@ impl World {
             outcome: Outcome::Succeeded,
             ..Revision::default()
         };
-        history.revisions.push(outline.clone());
+        history.push(&self.state, stack, outline.clone());
         let revision = outline.with_content(plan.content());
         let uses = serde_json::to_vec(&Uses::of(&revision.content)).unwrap();
         self.apply(USES.put(&self.state, stack, number, &uses).unwrap());
@@ -233,7 +249,8 @@ impl World {
         let mount =
             service.spec.mounts().iter().find(|mount| mount.typ != Some(MountType::IMAGE)).unwrap();
         let data = DataId::of_mount(mount).unwrap_or_else(|| {
-            AnonymousOwner::kept_by(service).unwrap().volume(1, mount.target.as_ref().unwrap())
+            let owner = AnonymousOwner::kept_by(service).unwrap();
+            owner.volume(self.slot_of(&owner), mount.target.as_ref().unwrap())
         });
         let follows = match &data {
             DataId::HostPath(path) => {
@@ -268,6 +285,15 @@ impl World {
             places.push(place);
         }
         self.running.insert(service.name().to_owned(), places);
+    }
+
+    /// A single replica can be in any slot, since scaling down may have kept that one.
+    fn slot_of(&mut self, owner: &AnonymousOwner) -> u64 {
+        if !anonymous::exist(&self.state, owner) {
+            let slots = SlotNodes::from([(1 + self.state.version % 2, NodeId::default())]);
+            self.apply(LAST_SLOTS.put(&self.state, owner.as_str(), &slots).unwrap());
+        }
+        owner.first_slot(&self.state, None).unwrap()
     }
 
     /// Creates the data if it is missing, and lets its node report it.
