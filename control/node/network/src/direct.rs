@@ -22,6 +22,11 @@ pub(crate) fn direct(table: &NodeTable) -> DirectTable {
     DirectTable { ports: ports.collect(), nodes: nodes.collect() }
 }
 
+/// Unlike [`direct`], this does not read the peers.
+pub(crate) fn has_direct_services(table: &NodeTable) -> bool {
+    table.services.iter().any(is_direct)
+}
+
 /// Whether a service's packets may bypass the tunnel. They may not if its policy excludes clients
 /// outside the cluster: the XDP program enforces no policy.
 fn is_direct(service: &TableService) -> bool {

@@ -4,7 +4,7 @@
 mod tests;
 
 use super::{DesiredState, OVERLAY, Plane, overlay_mtu};
-use crate::direct::direct;
+use crate::direct::{direct, has_direct_services};
 use anyhow::Result;
 use ipnetwork::IpNetwork;
 use shoal_labels::TRANSPORT;
@@ -354,11 +354,14 @@ impl Plane {
 
     /// Extends the validity of the next hops that the XDP program uses for transport `direct`.
     pub(super) async fn confirm_next_hops(&self) {
+        if !self.edge.xdp || !has_direct_services(&self.desired.lock().table) {
+            return;
+        }
         let (uplink, direct) = {
             let desired = self.desired.lock();
             (desired.uplink.clone(), direct(&desired.table))
         };
-        let Some(uplink) = uplink.filter(|_| self.edge.xdp && !direct.ports.is_empty()) else {
+        let Some(uplink) = uplink.filter(|_| !direct.ports.is_empty()) else {
             return;
         };
         let confirmed = match self.links.next_hops(&uplink, direct.nodes.into_values()).await {

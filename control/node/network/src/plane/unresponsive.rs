@@ -9,12 +9,30 @@ use std::{
     sync::{Arc, Once},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// How long a node must be unresponsive until connections to its removed backends count as lost. A
 /// manager needs the same time to mark a node as down. A shorter link failure must not end
 /// connections that are draining.
 const LOST_AFTER: Duration = Duration::from_secs(3);
+
+/// Changes of the unresponsive nodes that are applied without a pause. Each rewrites the tables.
+const CHANGE_BURST: u32 = 8;
+/// After a burst, changes are collected for this long, so that flapping paths add little load.
+const CHANGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Limits how often the unresponsive nodes are read, as a token bucket.
+struct ChangePace {
+    full_at: Instant,
+}
+
+impl ChangePace {
+    /// Returns when the next change may be read.
+    fn handle_change(&mut self, now: Instant) -> Instant {
+        self.full_at = self.full_at.max(now) + CHANGE_INTERVAL;
+        now + (self.full_at - now).saturating_sub(CHANGE_INTERVAL * (CHANGE_BURST - 1))
+    }
+}
 
 impl DesiredState {
     /// Public keys of the nodes that count as lost.
@@ -34,6 +52,7 @@ impl Plane {
     /// Never returns.
     #[boxed]
     pub async fn watch_unresponsive_nodes(self: Arc<Self>) {
+        let mut pace = ChangePace { full_at: Instant::now() };
         loop {
             if let Ok(mut client) = self.net.connect().await {
                 let mut known = self.desired.lock().unresponsive.clone();
@@ -51,6 +70,7 @@ impl Plane {
                         }
                         self.request_update();
                         known = unresponsive;
+                        sleep_until(pace.handle_change(Instant::now())).await;
                     }
                 }
                 // The connection was closed, because the process has ended. This starts another
@@ -63,16 +83,18 @@ impl Plane {
     }
 
     fn log_changes(&self, before: &BTreeSet<String>, now: &BTreeSet<String>) {
-        let desired = self.desired.lock();
-        let name = |key: &String| {
-            let peer = desired.table.peers.iter().find(|peer| peer.public_key == *key);
-            peer.map_or_else(|| key.clone(), |peer| peer.hostname.clone())
+        let table = Arc::clone(&self.desired.lock().table);
+        let names = |keys: BTreeSet<String>| {
+            let peers = table.peers.iter().filter(|peer| keys.contains(&peer.public_key));
+            Vec::from_iter(peers.map(|peer| peer.hostname.as_str())).join(",")
         };
-        for key in now.difference(before) {
-            tracing::warn!(node = name(key), "a node does not respond; its tasks are avoided");
+        let silent = names(now - before);
+        if !silent.is_empty() {
+            tracing::warn!(node = silent, "a node does not respond; its tasks are avoided");
         }
-        for key in before.difference(now) {
-            tracing::info!(node = name(key), "a node is responding again");
+        let returned = names(before - now);
+        if !returned.is_empty() {
+            tracing::info!(node = returned, "a node is responding again");
         }
     }
 
@@ -141,6 +163,22 @@ impl Plane {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn flapping_paths_change_the_table_once_a_second_and_a_later_failure_at_once() {
+        let start = Instant::now();
+        let mut pace = ChangePace { full_at: start };
+        let mut now = start;
+        for _ in 1..CHANGE_BURST {
+            assert_eq!(pace.handle_change(now), start);
+        }
+        for _ in 0..60 {
+            now = pace.handle_change(now);
+        }
+        assert_eq!(now - start, Duration::from_secs(60));
+        now += CHANGE_INTERVAL * 2;
+        assert_eq!(pace.handle_change(now), now);
+    }
 
     #[test]
     fn a_node_counts_as_lost_after_three_seconds_and_not_after_a_short_failure() {
