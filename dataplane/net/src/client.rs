@@ -1,6 +1,7 @@
 //! The daemon's client of the control socket.
 use crate::change::TableChange;
 use crate::protocol::{MAX_FRAME, NetStatus, NetTable, PeerReport, Reply, Request};
+use crate::status_update::StatusUpdate;
 use shoal_common::boxed;
 use shoal_dns::{NameLookups, ServiceLookups};
 use shoal_processes::{Channel, Process, descriptors};
@@ -58,6 +59,8 @@ pub struct NetClient {
     sent: Option<NetTable>,
     /// Requests whose replies have not been read. A caller may give up while it waits.
     unanswered: usize,
+    /// Whether the last status update has reached the caller.
+    has_last_update: bool,
 }
 
 impl NetClient {
@@ -67,7 +70,7 @@ impl NetClient {
         let stream = UnixStream::connect(socket).await?;
         let process = Process::of_peer(&stream)?;
         let channel = Channel::new(stream, MAX_FRAME);
-        Ok(NetClient { channel, process, sent: None, unanswered: 0 })
+        Ok(NetClient { channel, process, sent: None, unanswered: 0, has_last_update: false })
     }
 
     /// The process at the other end.
@@ -137,6 +140,23 @@ impl NetClient {
         match self.ask(Request::Status).await? {
             Reply::Status(status) => Ok(*status),
             _ => Err(NetClientError::Protocol),
+        }
+    }
+
+    /// What has changed in the status since the last call. The caller must apply every update.
+    #[boxed]
+    pub async fn status_update(&mut self) -> Result<StatusUpdate, NetClientError> {
+        let has_last = std::mem::take(&mut self.has_last_update);
+        match self.ask(Request::StatusUpdate { has_last }).await {
+            Ok(Reply::StatusUpdate(update)) => {
+                self.has_last_update = true;
+                Ok(*update)
+            }
+            // The process is of an earlier version.
+            Ok(_) | Err(NetClientError::Refused(_) | NetClientError::Protocol) => {
+                Ok(StatusUpdate { status: self.status().await?, positions: None })
+            }
+            Err(error) => Err(error),
         }
     }
 

@@ -23,6 +23,7 @@ mod handover;
 mod process;
 mod protocol;
 mod resolvers;
+mod status_update;
 mod streams;
 mod wireguard;
 
@@ -34,3 +35,4 @@ pub use protocol::{NetEndpoint, NetPeer, NetStatus, NetTable, PeerPaths, PeerRep
 pub use resolvers::host_resolvers;
 pub use shoal_dns::{DomainResolver, LOOKUP_BOUNDS, LookupCounts, ServiceLookups};
 pub use shoal_overlay::{DropReason, NodeDatagram, NodeSocket, Offload, OverlayAddresses};
+pub use status_update::StatusUpdate;

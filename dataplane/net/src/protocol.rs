@@ -1,5 +1,5 @@
 //! Protocol of the control socket: one request, one reply, as JSON in length-delimited frames.
-use crate::change::TableChange;
+use crate::{StatusUpdate, change::TableChange};
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
 use shoal_dns::{NameLookups, NameTable, PublicZone, RefusedName, ServiceLookups, ServicePolicy};
@@ -217,6 +217,11 @@ pub(crate) enum Request {
     /// process has another table by now.
     Change(Box<TableChange>),
     Status,
+    /// Asks for the status with the peers that have changed since the last such request.
+    StatusUpdate {
+        /// Whether the caller has the reply to that request. Otherwise it gets all peers.
+        has_last: bool,
+    },
     /// Tests whether the process responds. The process answers at once, whatever else it does. A
     /// version without this request answers with an error, which is enough.
     Ping,
@@ -249,6 +254,7 @@ pub(crate) enum Request {
 pub(crate) enum Reply {
     Done,
     Status(Box<NetStatus>),
+    StatusUpdate(Box<StatusUpdate>),
     #[serde(rename = "Silent")]
     UnresponsivePeers(BTreeSet<String>),
     #[serde(rename = "Estate")]

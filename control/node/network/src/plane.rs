@@ -326,7 +326,7 @@ impl Plane {
         let _ = self.opened.subscribe().wait_for(|opened| *opened).await;
     }
 
-    /// The last status of the `shoal net` process.
+    /// The last status of the `shoal net` process. The ages in idle peers are outdated.
     pub fn net_status(&self) -> NetStatus {
         self.status.lock().clone()
     }
@@ -391,9 +391,9 @@ impl Plane {
     /// Starts the `shoal net` process, which creates the overlay device. Returns its status, which
     /// contains the node's public key.
     pub(crate) async fn start_net(&self) -> Result<NetStatus> {
-        let status = self.net.status().await?;
-        self.status.lock().clone_from(&status);
-        Ok(status)
+        let update = self.net.status_update().await?;
+        update.apply_to(&mut self.status.lock());
+        Ok(self.net_status())
     }
 
     /// Removes the data plane, because the node leaves its cluster. The load balancer's programs
@@ -573,11 +573,12 @@ impl Plane {
     }
 
     async fn check_net(&self) {
-        match self.net.status().await {
-            Ok(status) => {
+        match self.net.status_update().await {
+            Ok(update) => {
+                let status = &update.status;
                 let mut last = self.status.lock();
                 let restarted = last.pid != status.pid || last.ifindex != status.ifindex;
-                *last = status;
+                update.apply_to(&mut last);
                 drop(last);
                 self.errors.clear("net");
                 if restarted {

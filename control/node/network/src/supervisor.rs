@@ -2,7 +2,7 @@
 //! process of another version is replaced without interrupting traffic.
 use futures_util::{FutureExt as _, future::BoxFuture};
 use shoal_common::tick;
-use shoal_net::{NetClient, NetClientError, NetStatus, NetTable};
+use shoal_net::{NetClient, NetClientError, NetTable, StatusUpdate};
 use shoal_processes::{
     Exit, HangDetector, Process, StartLimit, Starting, Startup, log::remote, unless_hung,
 };
@@ -89,10 +89,10 @@ impl NetSupervisor {
         .await
     }
 
-    /// The process's status. Starts the process if it does not run; it then loads its last table
-    /// from disk.
-    pub(crate) async fn status(&self) -> Result<NetStatus, NetClientError> {
-        self.ask(|client| client.status().boxed()).await
+    /// What has changed in the process's status. Starts the process if it does not run; it then
+    /// loads its last table from disk.
+    pub(crate) async fn status_update(&self) -> Result<StatusUpdate, NetClientError> {
+        self.ask(|client| client.status_update().boxed()).await
     }
 
     /// Sends a request, and repeats it if the process has ended since the last one.
@@ -310,6 +310,7 @@ impl NetCommand {
 mod tests {
     use super::*;
     use rustix::process::{Pid, Signal, kill_process};
+    use shoal_net::NetStatus;
     use shoal_test_support::{timing, until};
     use std::{
         env, fs,
@@ -373,13 +374,13 @@ mod tests {
         let log = socket.with_extension("log");
         let command = NetCommand { program: program.into(), socket: socket.clone(), log };
         let supervisor = NetSupervisor::new(command.clone());
-        let first = supervisor.status().await.unwrap().pid;
+        let first = supervisor.status_update().await.unwrap().status.pid;
         let watched = async {
             // The supervisor has begun to ping it by then.
             sleep(PING_INTERVAL / 2).await;
             freeze(first).await;
             let stopped = Instant::now();
-            let next = supervisor.status().await.unwrap().pid;
+            let next = supervisor.status_update().await.unwrap().status.pid;
             (next, stopped.elapsed())
         };
         let (second, after) = tokio::select! {
@@ -391,7 +392,7 @@ mod tests {
         timing::at_most(after, Duration::from_secs(10), "replacing the process");
 
         freeze(second).await;
-        let third = NetSupervisor::new(command.clone()).status().await.unwrap().pid;
+        let third = NetSupervisor::new(command.clone()).status_update().await.unwrap().status.pid;
         assert_ne!(third, second);
         signal(third, Signal::KILL);
         fs::remove_file(command.log).unwrap();

@@ -3,10 +3,12 @@ use super::{Process, table::TableError};
 use crate::{
     engine::AnyEngine,
     protocol::{MAX_FRAME, NetStatus, PeerReport, Reply, Request},
+    status_update::{SentPeers, StatusUpdate},
 };
 use shoal_overlay::{Cipher, EARLIER_LAG, Obstacle, PathKind, encode_public_key};
 use shoal_processes::{Channel, log::remote};
 use std::{
+    cell::LazyCell,
     collections::{BTreeSet, HashMap},
     net::Ipv4Addr,
     sync::Arc,
@@ -22,6 +24,7 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
     let mut channel = Channel::new(stream, MAX_FRAME);
     // Number of the last table of this connection.
     let mut sent = None;
+    let mut sent_peers = SentPeers::default();
     let applied = |sent: &mut Option<u64>, result: Result<u64, TableError>| match result {
         Ok(number) => {
             *sent = Some(number);
@@ -42,7 +45,16 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                 let result = process.apply_change(sent, *change).await;
                 applied(&mut sent, result)
             }
-            Ok(Request::Status) => (Reply::Status(Box::new(process.status().await)), false),
+            Ok(Request::Status) => {
+                let whole = process.status(&mut SentPeers::default()).await;
+                (Reply::Status(Box::new(whole.status)), false)
+            }
+            Ok(Request::StatusUpdate { has_last }) => {
+                if !has_last {
+                    sent_peers = SentPeers::default();
+                }
+                (Reply::StatusUpdate(Box::new(process.status(&mut sent_peers).await)), false)
+            }
             Ok(Request::Lookups) => (Reply::Lookups(process.names.lookups().by_service()), false),
             Ok(Request::TakeNames(tasks)) => {
                 let lookups = process.names.lookups();
@@ -117,15 +129,19 @@ impl Process {
         unresponsive()
     }
 
-    async fn status(&self) -> NetStatus {
+    async fn status(&self, sent: &mut SentPeers) -> StatusUpdate {
         let state = self.state.lock().await;
-        let engine = self.engine.status();
+        let mut engine = self.engine.status();
+        let positions = sent.retain_changed(state.number, &mut engine.peers);
         let own = self.engine.own_traffic();
         let queries = self.names.counts();
-        let hostnames: HashMap<&str, &str> =
-            state.table.peers.iter().map(|p| (&*p.public_key, &*p.hostname)).collect();
-        let by_address: HashMap<Ipv4Addr, &str> =
-            state.table.peers.iter().filter_map(|p| Some((p.overlay?, &*p.hostname))).collect();
+        // Most updates of an idle node have no peer.
+        let hostnames: LazyCell<HashMap<&str, &str>, _> = LazyCell::new(|| {
+            state.table.peers.iter().map(|p| (&*p.public_key, &*p.hostname)).collect()
+        });
+        let by_address: LazyCell<HashMap<Ipv4Addr, &str>, _> = LazyCell::new(|| {
+            state.table.peers.iter().filter_map(|p| Some((p.overlay?, &*p.hostname))).collect()
+        });
         let peers = engine.peers.into_iter().map(|peer| {
             let public_key = encode_public_key(&peer.public_key);
             let hostname = hostnames.get(&*public_key).copied().unwrap_or_default().to_owned();
@@ -162,7 +178,7 @@ impl Process {
                 clock_ahead: path.clock_ahead,
             }
         });
-        NetStatus {
+        let status = NetStatus {
             pid: std::process::id(),
             public_key: encode_public_key(&self.engine.public_key()),
             ifindex: state.ifindex,
@@ -182,6 +198,7 @@ impl Process {
             refused: queries.refused,
             refused_names: self.names.refused_names(),
             failed_endpoints: state.servers.failed.clone(),
-        }
+        };
+        StatusUpdate { status, positions }
     }
 }
