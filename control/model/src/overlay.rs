@@ -85,7 +85,7 @@ pub struct OverlayPeer {
     pub received_bytes_per_second: f64,
     /// Bytes sent to it in the last second.
     pub sent_bytes_per_second: f64,
-    /// Whether it did not answer for half a second after packets were sent to it.
+    /// Whether it did not answer packets for half a second, or repeated handshakes.
     #[serde(rename = "Silent")]
     pub unresponsive: bool,
     /// Problems of the path to it, each with its remedy.

@@ -156,7 +156,7 @@ impl Manager {
             node: node.to_owned(),
             status: Status::internal(format!("a call between managers is not understood: {e}")),
         };
-        let limit = for_distance(self.store(), call.timeout() + LEADER_TIMEOUT);
+        let limit = for_distance(self.store(), self.timeout_of(call) + LEADER_TIMEOUT);
         let call = serde_json::to_vec(call).map_err(unreadable)?;
         let reply = self.0.peers.call(node, addr, limit, |channel| async {
             let client = ControlClient::new(channel);
@@ -181,6 +181,10 @@ impl Manager {
         }
     }
 
+    fn timeout_of(&self, call: &Call) -> Duration {
+        call.timeout(|| self.store().read(|state| state.nodes.len()))
+    }
+
     /// Returns when a manager other than `node` has led for [`DEPOSED_LEADER_TIMEOUT`], or for two
     /// round trips.
     async fn wait_until_superseded(&self, node: &str) {
@@ -195,7 +199,7 @@ impl Manager {
     /// Answers a call as the leader, within a timeout: a leader that has lost the other managers
     /// cannot change anything.
     async fn answer(&self, term: &Term, call: Call) -> Result<Value, ControlError> {
-        let limit = for_distance(self.store(), call.timeout());
+        let limit = for_distance(self.store(), self.timeout_of(&call));
         let late = call.without_leader(true);
         timeout(limit, self.carry_out(term, call)).await.unwrap_or(Err(late))
     }

@@ -1,5 +1,5 @@
 //! The paths between the nodes.
-use crate::{Manager, leader::Term, sessions::paths::REPORT_TIMEOUT};
+use crate::{Manager, leader::Term, sessions::paths::ProbePace};
 use futures_util::future::join_all;
 use shoal_common::boxed;
 use shoal_decisions::NODE_LEFT;
@@ -8,14 +8,12 @@ use shoal_model::{ControlError, Node, NodeState, Overlay};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
+    time::Duration,
 };
 use tokio::{sync::Semaphore, time::timeout};
 
-/// Maximum number of nodes without a session that are called at a time. The others wait.
-const MAX_CALLS: usize = 256;
-
 impl Manager {
-    /// Makes all nodes probe their paths to the other nodes, at the same time. Returns the results
+    /// Makes all nodes probe their paths to the other nodes, some at a time. Returns the results
     /// by node id. For a node that cannot report, [`Overlay::error`] has the reason. Nodes that have
     /// left the cluster are left out, and so are the paths to them.
     #[boxed]
@@ -34,9 +32,11 @@ impl Manager {
             }
             (nodes, left)
         });
-        let calls = &Semaphore::new(MAX_CALLS);
+        let pace = &ProbePace::for_nodes(nodes.len());
+        let turns = &Semaphore::new(pace.nodes_at_once);
         let reports = nodes.into_iter().map(|(id, node, addr)| async move {
-            let report = self.path_report(term, &id, addr, calls).await;
+            let _turn = turns.acquire().await;
+            let report = self.path_report(term, &id, addr, pace.node_timeout).await;
             let failed = |error| Overlay { node, error, ..Overlay::default() };
             (id, report.unwrap_or_else(failed))
         });
@@ -44,6 +44,7 @@ impl Manager {
         for report in reports.values_mut() {
             report.peers.retain(|peer| !left.contains(&peer.public_key));
         }
+        blame_overloaded_peers(&mut reports);
         Ok(reports)
     }
 
@@ -54,21 +55,32 @@ impl Manager {
         term: &Term,
         node: &str,
         addr: Option<SocketAddr>,
-        calls: &Semaphore,
+        limit: Duration,
     ) -> Result<Overlay, String> {
         if let Some(session) = term.sessions.get(node) {
-            return term.path_reports.request(node, &session).await;
+            return term.path_reports.request(node, &session, limit).await;
         }
         let unavailable = format!("node {node} is not available");
         let Some(addr) = addr else { return Err(unavailable) };
         let call = async {
-            let _permit = calls.acquire().await;
             let tls = node_config(&self.certificate(), node)?;
             shoal_node_server::probe_paths(addr, tls).await
         };
-        match timeout(REPORT_TIMEOUT, call).await {
+        match timeout(limit, call).await {
             Ok(report) => report.map_err(|error| format!("{unavailable}: {error}")),
             Err(_) => Err(unavailable),
+        }
+    }
+}
+
+/// A node does not know that its peer is overloaded, and would blame a firewall.
+fn blame_overloaded_peers(reports: &mut BTreeMap<String, Overlay>) {
+    let overloaded = reports.values().filter(|report| report.overloaded);
+    let overloaded = BTreeSet::from_iter(overloaded.map(|report| report.public_key.clone()));
+    for report in reports.values_mut() {
+        for peer in report.peers.iter_mut().filter(|peer| overloaded.contains(&peer.public_key)) {
+            let name = peer.node.clone();
+            peer.blame_overload(&name, report.mtu);
         }
     }
 }

@@ -79,7 +79,7 @@ impl Manager {
             let probed = probed.into_iter().filter(|(_, overlay)| overlay.error.is_empty());
             for (node, overlay) in probed {
                 let report = reports.entry(node).or_default();
-                Arc::make_mut(report).paths = overlay.faulty_paths(now);
+                Arc::make_mut(report).set_overlay(&overlay, now);
             }
             term.image_sources
                 .complete(state, self.status_of(state, &reports).with_findings(others))

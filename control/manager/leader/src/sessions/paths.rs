@@ -8,8 +8,36 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::oneshot, time::timeout};
 use tonic::Status;
 
-/// Timeout for a node to probe its paths and to report the result.
-pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for a node with few peers to probe its paths and to report the result.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
+/// In a cluster up to this size, a node probes all its peers at once.
+const FEW_NODES: usize = 8;
+/// In a larger one it probes them in turn. These two exceed the node's own limit.
+const PACED_REPORT_TIMEOUT: Duration = Duration::from_secs(25);
+const TIME_PER_PEER: Duration = Duration::from_millis(150);
+/// Nodes that probe at the same time, unless that would take more than [`MAX_ROUNDS`].
+const MIN_AT_ONCE: usize = 10;
+const MAX_ROUNDS: usize = 10;
+
+/// How the nodes take turns at probing, so that the probes do not cause the loss that they measure.
+pub(crate) struct ProbePace {
+    pub(crate) nodes_at_once: usize,
+    pub(crate) node_timeout: Duration,
+    pub(crate) total_timeout: Duration,
+}
+
+impl ProbePace {
+    pub(crate) fn for_nodes(nodes: usize) -> ProbePace {
+        let nodes_at_once = nodes.div_ceil(MAX_ROUNDS).max(MIN_AT_ONCE);
+        let node_timeout = if nodes <= FEW_NODES {
+            REPORT_TIMEOUT
+        } else {
+            PACED_REPORT_TIMEOUT + TIME_PER_PEER * nodes as u32
+        };
+        let rounds = nodes.div_ceil(nodes_at_once).max(1);
+        ProbePace { nodes_at_once, node_timeout, total_timeout: node_timeout * rounds as u32 }
+    }
+}
 
 /// A report that was requested from a node.
 struct Expected {
@@ -31,12 +59,13 @@ impl PathReports {
         &self,
         node: &str,
         session: &SessionHandle,
+        limit: Duration,
     ) -> Result<Overlay, String> {
         let (id, (report, received)) = (id::new(), oneshot::channel());
         self.expected().insert(id.clone(), Expected { node: node.to_owned(), report });
         let sent = session.send(Kind::ProbePaths(ProbePaths { id: id.clone() }));
         let received = match sent {
-            true => timeout(REPORT_TIMEOUT, received).await.ok().and_then(Result::ok),
+            true => timeout(limit, received).await.ok().and_then(Result::ok),
             false => None,
         };
         self.expected().remove(&id);

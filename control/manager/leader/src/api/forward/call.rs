@@ -3,7 +3,7 @@
 use crate::{
     ca::certificates::Request as IssueRequest,
     error::{no_leader, no_leader_after_change},
-    sessions::paths::REPORT_TIMEOUT,
+    sessions::paths::ProbePace,
 };
 use serde::{Deserialize, Serialize};
 use shoal_model::{ControlCall, ControlError, VolumeCall, backups::BackupCall};
@@ -90,12 +90,12 @@ impl Call {
         }
     }
 
-    pub(super) fn timeout(&self) -> Duration {
+    pub(super) fn timeout(&self, count_nodes: impl FnOnce() -> usize) -> Duration {
         match self {
             Call::Manager(ManagerCall::AddManager { .. }) => ADD_MANAGER_TIMEOUT,
             Call::Manager(ManagerCall::Issue { .. }) => SIGN_TIMEOUT,
             Call::Manager(ManagerCall::ProbePaths | ManagerCall::Status { probe: true }) => {
-                REPORT_TIMEOUT + SPARE
+                ProbePace::for_nodes(count_nodes()).total_timeout + SPARE
             }
             Call::User(ControlCall::Volume(VolumeCall::RemoveCopy { .. })) => REMOVE_TIMEOUT,
             Call::User(ControlCall::Backup(BackupCall::Enable(_) | BackupCall::Snapshots(_))) => {
