@@ -21,6 +21,9 @@ use tokio::{
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the results of path probing are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Each poll lists all peers, so it is rarer if there are many.
+const POLL_TIME_PER_PEER: Duration = Duration::from_millis(10);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Age of a handshake at which its session has ended: WireGuard's REJECT_AFTER_TIME.
 const SESSION_LIFETIME: Duration = Duration::from_secs(180);
 /// A peer without a session after this time does not answer: WireGuard has tried two handshakes.
@@ -201,15 +204,43 @@ impl NetClient {
     pub async fn probe_paths(&mut self) -> Result<NetStatus, NetClientError> {
         let start = Instant::now();
         match self.ask(Request::ProbePaths).await? {
-            Reply::Done => {}
-            _ => return Err(NetClientError::Protocol),
+            Reply::Done => self.wait_for_probes(start, |_| true).await,
+            _ => Err(NetClientError::Protocol),
         }
+    }
+
+    /// Like [`NetClient::probe_paths`], for the peers with these public keys.
+    #[boxed]
+    pub async fn probe_paths_to(
+        &mut self,
+        keys: BTreeSet<String>,
+    ) -> Result<NetStatus, NetClientError> {
+        let start = Instant::now();
+        match self.ask(Request::ProbePathsTo(keys.clone())).await {
+            Ok(Reply::Done) => {
+                self.wait_for_probes(start, |peer| keys.contains(&peer.public_key)).await
+            }
+            // The process is of an earlier version.
+            Ok(_) | Err(NetClientError::Refused(_)) => self.probe_paths().await,
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn wait_for_probes(
+        &mut self,
+        start: Instant,
+        is_asked: impl Fn(&PeerReport) -> bool,
+    ) -> Result<NetStatus, NetClientError> {
+        let mut pause = POLL_INTERVAL;
         loop {
-            sleep(POLL_INTERVAL).await;
+            sleep(pause).await;
             let status = self.status().await?;
             let waited = start.elapsed();
-            let known = status.peers.iter().all(|peer| is_probed(peer, waited));
-            let limit = MAX_PROBING_TIME + PROBING_TIME_PER_PEER * status.peers.len() as u32;
+            pause = (POLL_TIME_PER_PEER * status.peers.len() as u32)
+                .clamp(POLL_INTERVAL, MAX_POLL_INTERVAL);
+            let asked = Vec::from_iter(status.peers.iter().filter(|peer| is_asked(peer)));
+            let known = asked.iter().all(|peer| is_probed(peer, waited));
+            let limit = MAX_PROBING_TIME + PROBING_TIME_PER_PEER * asked.len() as u32;
             if waited > limit || known {
                 return Ok(status);
             }

@@ -232,6 +232,8 @@ pub(crate) enum Request {
     /// Starts path probing to all peers. The results are in the status.
     #[serde(rename = "Survey")]
     ProbePaths,
+    /// The same for the peers with these public keys.
+    ProbePathsTo(BTreeSet<String>),
     /// Says that the caller's handshakes have the usual timestamps, before it asks for a handover.
     /// Versions whose timestamps lag neither send nor know it.
     UsualTimestamps,

@@ -223,9 +223,6 @@ impl Agent {
         ));
         tasks.spawn(supervised("health", Arc::clone(&health), HealthMonitor::run));
         let named = (plane.clone(), hostname);
-        tasks.spawn(supervised("paths", named.clone(), |(plane, name)| {
-            plane.log_path_problems(name)
-        }));
         tasks.spawn(supervised("flows", named, |(plane, name)| plane.publish_flows(name)));
         follower::run_plane(&mut tasks, &plane, http);
         let fetcher = ResultFetcher::new(&plane, &session_config, Some(plane.own_check_results()));

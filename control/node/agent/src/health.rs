@@ -18,7 +18,7 @@ use rustix::fs::statvfs;
 use shoal_decisions::renewal_at;
 use shoal_identity::NodeCertificate;
 use shoal_model::{FaultyPath, NearlyFullDisk, NodeHealth, PathFault, Timestamp};
-use shoal_network::{Plane, Standing, overlay_state};
+use shoal_network::{Plane, Standing};
 use shoal_rpc::{HealthReport, dispatcher_client::DispatcherClient};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -116,6 +116,7 @@ impl HealthMonitor {
             before = reading;
             self.health.send_if_modified(|present| {
                 let changed = *present != report;
+                log_overlay_changes(present, &report);
                 *present = report;
                 changed
             });
@@ -138,9 +139,11 @@ impl HealthMonitor {
         }
     }
 
-    /// Measures the paths again, and removes problems that have passed from the reading.
+    /// Measures the lossy and narrow paths again, and removes problems that have passed from the reading.
     async fn measure_paths(&self, reading: &mut NodeHealth) {
-        match self.sources.plane.overlay("", true).await {
+        let measured = reading.paths.iter().filter(|path| path.fault != PathFault::Blocked);
+        let keys = measured.map(|path| path.public_key.clone()).collect();
+        match self.sources.plane.measure_paths(keys).await {
             Ok(overlay) => {
                 let present = overlay.faulty_paths(now());
                 reading.paths.retain(|path| present.iter().any(|other| is_same(other, path)));
@@ -152,8 +155,12 @@ impl HealthMonitor {
     /// Removes the problems that have ended from a reading. Reads only the sources of those that it has.
     fn remove_ended(&self, reading: &mut NodeHealth) {
         let (HealthSources { plane, runtime, .. }, now) = (&self.sources, now());
-        if !reading.paths.is_empty() {
-            let present = self.faulty_paths(now);
+        if !reading.paths.is_empty() || reading.overload.is_some() {
+            let overlay = plane.suspect_paths();
+            let present = overlay.faulty_paths(now);
+            if !overlay.overloaded && present.is_empty() {
+                reading.overload = None;
+            }
             reading.paths.retain(|path| present.iter().any(|other| is_same(other, path)));
         }
         if !reading.checks.is_empty() {
@@ -191,12 +198,6 @@ impl HealthMonitor {
         }
     }
 
-    fn faulty_paths(&self, now: Timestamp) -> Vec<FaultyPath> {
-        let status = self.sources.plane.net_status();
-        // No rates are needed, so one status is enough.
-        overlay_state("", &status, &status, READ_INTERVAL, false).faulty_paths(now)
-    }
-
     fn read(&self) -> NodeHealth {
         let now = now();
         let certificate = self.sources.certificate.borrow().clone();
@@ -211,7 +212,7 @@ impl HealthMonitor {
         let ejected = ejected.unwrap_or_default();
         let (clock_ahead_seconds, data_plane_error) =
             (*self.clock_ahead.lock(), plane.last_error());
-        NodeHealth {
+        let mut reading = NodeHealth {
             disks: self.disks(now),
             clock_ahead_seconds,
             clock_wrong_since: (clock_ahead_seconds != 0).then_some(now),
@@ -223,7 +224,8 @@ impl HealthMonitor {
             second_writers: shoal_engines::second_writers(&self.sources.runtime, task_of, now),
             firewall: plane.firewall_health(),
             kept_ports: plane.kept_ports(),
-            paths: self.faulty_paths(now),
+            paths: Vec::new(),
+            overload: None,
             plain: plane.plain_health(),
             ejected,
             failing_ports: ports.unwrap_or_default(),
@@ -232,7 +234,9 @@ impl HealthMonitor {
             data_plane_failed_since: Some(now).filter(|_| !data_plane_error.is_empty()),
             data_plane_error,
             requests_error: plane.requests_error().unwrap_or_default(),
-        }
+        };
+        reading.set_overlay(&plane.suspect_paths(), now);
+        reading
     }
 
     /// The file systems that are nearly full or soon will be, each once.
@@ -314,6 +318,22 @@ impl HealthMonitor {
     }
 }
 
+fn log_overlay_changes(before: &NodeHealth, report: &NodeHealth) {
+    if report.overload.is_some() && before.overload.is_none() {
+        tracing::warn!(
+            "this node is overloaded: overlay packets are late, so it probes less often"
+        );
+    }
+    for path in &report.paths {
+        if !before.paths.iter().any(|earlier| is_same(earlier, path)) {
+            tracing::warn!(
+                peer = path.node, endpoint = ?path.endpoint, problem = ?path.fault,
+                "the overlay path to a node has a problem; `shoal status` on a manager has the remedy"
+            );
+        }
+    }
+}
+
 /// Replaces the times of problems that the reading before had, too.
 fn keep_times(reading: &mut NodeHealth, before: &NodeHealth) {
     for disk in &mut reading.disks {
@@ -325,6 +345,11 @@ fn keep_times(reading: &mut NodeHealth, before: &NodeHealth) {
         if let Some(earlier) = before.paths.iter().find(|earlier| is_same(earlier, path)) {
             path.since = earlier.since;
         }
+    }
+    if let Some((overload, earlier)) = reading.overload.as_mut().zip(before.overload) {
+        overload.since = earlier.since;
+        // Paths come and go during an overload, and each change would be another report.
+        overload.has_faulty_paths |= earlier.has_faulty_paths;
     }
     for frozen in &mut reading.frozen {
         if let Some(earlier) = before.frozen.iter().find(|earlier| earlier.task == frozen.task) {
@@ -351,6 +376,10 @@ fn confirmed(reading: &NodeHealth, before: &NodeHealth) -> NodeHealth {
     report.paths.retain(|path| before.paths.iter().any(|earlier| is_same(earlier, path)));
     report.checks.retain(|one| before.checks.iter().any(|earlier| earlier.is_same(one)));
     report.frozen.retain(|one| before.frozen.iter().any(|earlier| earlier.task == one.task));
+    // Paths that failed before confirm it, too. Otherwise the node would look healthy in between.
+    if before.overload.is_none() && before.paths.is_empty() {
+        report.overload = None;
+    }
     if before.requests_error.is_empty() {
         report.requests_error.clear();
     }

@@ -18,6 +18,7 @@ pub(crate) use names::Names;
 pub(crate) use observation::observation;
 pub(crate) use outside::OutsideNames;
 pub use overlay::overlay;
+pub(crate) use overlay::suspect_paths;
 pub use service_status::BackendCounts;
 pub(crate) use service_status::{StatusInput, backend_counts, balancer};
 pub(crate) use trace::{TraceInput, trace_by_name};

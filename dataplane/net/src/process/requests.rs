@@ -5,7 +5,9 @@ use crate::{
     protocol::{MAX_FRAME, NetStatus, PeerReport, Reply, Request},
     status_update::{SentPeers, StatusUpdate},
 };
-use shoal_overlay::{Cipher, EARLIER_LAG, Obstacle, PathKind, encode_public_key};
+use shoal_overlay::{
+    Cipher, EARLIER_LAG, Obstacle, PathKind, decode_public_key, encode_public_key,
+};
 use shoal_processes::{Channel, log::remote};
 use std::{
     cell::LazyCell,
@@ -69,6 +71,7 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                 Ok(()) => (Reply::Done, false),
                 Err(reason) => (Reply::Refused(reason.to_string()), false),
             },
+            Ok(Request::ProbePathsTo(keys)) => (process.probe_paths_to(&keys), false),
             Ok(Request::UsualTimestamps) => {
                 caller_lags = false;
                 (Reply::Done, false)
@@ -114,6 +117,17 @@ impl Process {
                 self.way_back.admits(|| engine.lag_as_earlier_versions())
             }
             AnyEngine::Kernel(_) => true,
+        }
+    }
+
+    fn probe_paths_to(&self, keys: &BTreeSet<String>) -> Reply {
+        let keys: Vec<_> = match keys.iter().map(|key| decode_public_key(key)).collect() {
+            Ok(keys) => keys,
+            Err(error) => return Reply::Refused(error.to_string()),
+        };
+        match self.engine.probe_paths_to(&keys) {
+            Ok(()) => Reply::Done,
+            Err(error) => Reply::Refused(error.to_string()),
         }
     }
 

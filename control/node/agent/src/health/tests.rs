@@ -67,3 +67,20 @@ fn a_frozen_task_is_reported_when_it_stays_so_and_withdrawn_at_once() {
     assert!(!withdraw(&mut report, &second) && report == frozen(1));
     assert!(withdraw(&mut report, &healthy) && report == healthy);
 }
+
+#[test]
+fn a_lasting_overload_is_one_report_while_paths_come_and_go() {
+    let reading = |since, has_faulty_paths| NodeHealth {
+        overload: Some(shoal_model::Overload { since: Timestamp(since), has_faulty_paths }),
+        ..NodeHealth::default()
+    };
+    let healthy = NodeHealth::default();
+    let first = reading(1, true);
+    assert_eq!(confirmed(&first, &healthy), healthy);
+    let mut second = reading(2, false);
+    keep_times(&mut second, &first);
+    let mut report = confirmed(&second, &first);
+    assert_eq!(report, first);
+    assert!(withdraw(&mut report, &healthy));
+    assert_eq!(report, healthy);
+}

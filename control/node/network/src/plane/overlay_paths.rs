@@ -1,18 +1,14 @@
-//! State of the overlay's peers on request. After a start the paths to them are probed once, so
-//! that a port blocked by a firewall is logged before connections fail.
+//! State of the overlay's peers on request.
 use super::Plane;
 use crate::inspect;
 use anyhow::Result;
-use shoal_common::{boxed, tick};
+use shoal_common::boxed;
 use shoal_model::Overlay;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
 
 /// Time between the two readings from which rates are calculated.
 const RATE_PERIOD: Duration = Duration::from_secs(1);
-/// Time between the first table with peers and the probes after a start. In this time the other
-/// nodes receive this node as a peer.
-const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 impl Plane {
     /// The overlay as the `shoal net` process sees it. With `probe_paths` the paths are probed and
@@ -59,28 +55,15 @@ impl Plane {
         Duration::from_secs_f64(longest.min(1.0))
     }
 
-    /// Probes the paths once, as soon as there are other nodes, and logs their problems.
+    /// The overlay with only the peers whose paths may have a problem, by the last status.
+    pub fn suspect_paths(&self) -> Overlay {
+        inspect::suspect_paths(&self.status.lock())
+    }
+
+    /// The same after a new measurement of the paths to these peers.
     #[boxed]
-    pub async fn log_path_problems(self: Arc<Plane>, node: String) {
-        while self.net_status().peers.is_empty() {
-            tick(SETTLE_TIME).await;
-        }
-        sleep(SETTLE_TIME).await;
-        match self.overlay(&node, true).await {
-            Ok(overlay) => {
-                for peer in overlay.peers {
-                    for problem in peer.problems {
-                        tracing::warn!(
-                            peer = peer.node,
-                            problem,
-                            "the overlay path to a node has a problem"
-                        );
-                    }
-                }
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot probe the overlay paths to the other nodes");
-            }
-        }
+    pub async fn measure_paths(&self, public_keys: BTreeSet<String>) -> Result<Overlay> {
+        let status = self.net.connect().await?.probe_paths_to(public_keys).await?;
+        Ok(inspect::suspect_paths(&status))
     }
 }
