@@ -1,4 +1,6 @@
 //! Which tasks of a service are nearest to this node, and when traffic spills over to the rest. Pure.
+pub(crate) mod schedule;
+
 use crate::tables::{Endpoints, NodeLinks, serves};
 use shoal_model::{TableService, TableTask};
 use std::{

@@ -2,19 +2,24 @@
 use super::{NET_CHECK_INTERVAL, Plane, inspection::now};
 use crate::{
     input::Input,
-    nearness::{Nearness, TaskLoad, near, spill_reason, steadied},
+    nearness::{
+        Nearness, TaskLoad, near,
+        schedule::{Candidate, ProbeSchedule},
+        spill_reason, steadied,
+    },
 };
 use anyhow::Result;
+use rand::seq::SliceRandom;
 use shoal_common::{boxed, tick};
 use shoal_lb::id;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-/// The engine measures only paths with traffic, so an avoided node would otherwise stay far forever.
-const PROBE_INTERVAL: Duration = Duration::from_secs(300);
+/// Pause between two looks for nodes to measure.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a failure at an unpublished port counts. One connection to a port that no task uses must
 /// not end the preference for good.
 const FAILURE_NANOS: u64 = 10_000_000_000;
@@ -45,10 +50,17 @@ impl Plane {
     }
 
     async fn probe_avoided_nodes(&self) {
+        let mut schedule = ProbeSchedule::new(Instant::now());
         loop {
             tick(PROBE_INTERVAL).await;
-            if self.input_with_near_services().is_some()
-                && let Err(error) = self.overlay("", true).await
+            let Some(input) = self.input_with_near_services() else { continue };
+            if self.status.lock().overloaded {
+                tracing::debug!("round trips are not measured while this node is overloaded");
+                continue;
+            }
+            let batch = schedule.poll_batch(candidates(&input), Instant::now());
+            if !batch.is_empty()
+                && let Err(error) = self.measure_paths(batch).await
             {
                 tracing::debug!(%error, "cannot measure the round trips to other nodes");
             }
@@ -119,4 +131,19 @@ impl Plane {
         }
         Ok(spilling)
     }
+}
+
+/// In random order, so that the nodes do not all measure the same peers at once.
+fn candidates(input: &Input) -> Vec<Candidate> {
+    let services =
+        input.table.services.iter().filter(|service| service.options.near_limit.is_some());
+    let tasks = services.flat_map(|service| &service.tasks);
+    let nodes: BTreeSet<&str> = tasks.map(|task| task.node_id.as_str()).collect();
+    let peers = input.table.peers.iter().filter(|peer| nodes.contains(peer.node_id.as_str()));
+    let mut candidates = Vec::from_iter(peers.map(|peer| Candidate {
+        public_key: peer.public_key.clone(),
+        is_measured: input.node.nearness.round_trips.contains_key(&peer.node_id),
+    }));
+    candidates.shuffle(&mut rand::rng());
+    candidates
 }
