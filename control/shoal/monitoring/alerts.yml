@@ -81,13 +81,21 @@ groups:
           summary: "{{ $labels.instance }} drops {{ $value | humanize }} packets a second: {{ $labels.reason }}"
           description: "`shoal flows --verdict dropped` on that node shows whose they are."
 
+      - alert: ShoalNodeOverloaded
+        expr: max by (instance) (shoal_overlay_overloaded) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded"
+          description: "Its overlay packets are late. Look for a lack of CPU time, memory or bandwidth."
+
       - alert: ShoalPeerSilent
-        expr: max by (instance, peer) (shoal_overlay_peer_silent) == 1
+        expr: max by (instance, peer) (shoal_overlay_peer_silent unless on (instance) shoal_overlay_overloaded == 1) == 1
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.peer }} does not answer {{ $labels.instance }}"
-          description: "Its tasks are avoided there. Look at the node, and at UDP port 51820 between the two."
+          description: "Its tasks are avoided there. `shoal status` says whether it is down or overloaded, or a port is blocked."
 
       - alert: ShoalTableNearlyFull
         expr: shoal_lb_table_entries / shoal_lb_table_max_entries > 0.9

@@ -16,7 +16,18 @@ tests:
         values: "3x20"
       - series: 'shoal_overlay_peer_silent{instance="a", peer="b"}'
         values: "0 1x10"
+      - series: 'shoal_overlay_peer_silent{instance="c", peer="b"}'
+        values: "0 1x10"
+      - series: 'shoal_overlay_overloaded{instance="c"}'
+        values: "0 1x10"
     alert_rule_test:
+      - alertname: ShoalNodeOverloaded
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: c }
+            exp_annotations:
+              summary: "c is overloaded"
+              description: "Its overlay packets are late. Look for a lack of CPU time, memory or bandwidth."
       - { alertname: ShoalNodeNotScraped, eval_time: 2m, exp_alerts: [] }
       - alertname: ShoalNodeNotScraped
         eval_time: 3m
@@ -54,7 +65,7 @@ tests:
           - exp_labels: { severity: warning, instance: a, peer: b }
             exp_annotations:
               summary: "b does not answer a"
-              description: "Its tasks are avoided there. Look at the node, and at UDP port 51820 between the two."
+              description: "Its tasks are avoided there. `shoal status` says whether it is down or overloaded, or a port is blocked."
 
   - interval: 1m
     input_series:

@@ -145,7 +145,7 @@ impl Membership {
             hostname: &self.host.daemon.hostname,
             membership,
             session_error: &session_error,
-            managers_are_slow: false,
+            managers_are_slow: session.as_ref().is_some_and(|session| session.is_overloaded),
             disconnected_since: session.and_then(|it| it.disconnected_since).map(Timestamp::from),
             copies,
             manager_error: &self.manager_error(),

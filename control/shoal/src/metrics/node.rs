@@ -68,6 +68,24 @@ pub(super) fn of_plain(
     Ok(())
 }
 
+/// The overlay's budget for its own packets.
+fn own_traffic(families: &Families<'_>, net: &NetStatus) -> anyhow::Result<()> {
+    let overloaded = families.gauge(
+        "shoal_overlay_overloaded",
+        "Whether the overlay has slowed its probes, because replies or its own timers are late.",
+        &[],
+    )?;
+    overloaded.with_label_values::<&str>(&[]).set(net.overloaded.into());
+    let packets = families.counter(
+        "shoal_overlay_own_packets_total",
+        "Handshakes and probes by outcome: sent, or deferred by the node's budget.",
+        &["outcome"],
+    )?;
+    packets.with_label_values(&["sent"]).inc_by(net.own_packets_sent);
+    packets.with_label_values(&["deferred"]).inc_by(net.own_packets_deferred);
+    Ok(())
+}
+
 /// What the `shoal net` process reports: overlay and DNS.
 pub(super) fn of_net(families: &Families<'_>, net: &NetStatus) -> anyhow::Result<()> {
     let generation = families.gauge(
@@ -129,6 +147,7 @@ pub(super) fn of_net(families: &Families<'_>, net: &NetStatus) -> anyhow::Result
         bytes.with_label_values(&[peer.hostname.as_str(), "tx"]).inc_by(peer.tx_bytes);
         handshakes.with_label_values(&[&peer.hostname]).inc_by(peer.handshakes);
     }
+    own_traffic(families, net)?;
     let drops = families.counter(
         "shoal_overlay_drops_total",
         "Packets the overlay engine dropped, by reason.",

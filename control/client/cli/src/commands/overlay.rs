@@ -84,6 +84,9 @@ fn text(overlay: &Overlay) -> String {
     ]);
     overlay.peers.iter().for_each(|peer| table.row(row(peer)));
     let mut out = table.render();
+    if overlay.overloaded {
+        out.push_str(&format!("{} is overloaded, so probes may be late or lost\n", overlay.node));
+    }
     out.extend(plain_peers(overlay));
     out.push_str(&obstacles(overlay));
     for peer in &overlay.peers {

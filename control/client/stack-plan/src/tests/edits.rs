@@ -16,8 +16,7 @@ const SEQUENCES: u64 = 100;
 /// `SHOAL_SEED` chooses other sequences, and `PROPTEST_CASES` more of them.
 fn seeds() -> Range<u64> {
     let first: u64 = std::env::var("SHOAL_SEED").map_or(0, |seed| seed.parse().unwrap());
-    let count =
-        std::env::var("PROPTEST_CASES").map_or(SEQUENCES, |count| count.parse().unwrap());
+    let count = std::env::var("PROPTEST_CASES").map_or(SEQUENCES, |count| count.parse().unwrap());
     first..first.saturating_add(count.max(SEQUENCES))
 }
 

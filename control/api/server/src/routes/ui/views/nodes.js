@@ -67,9 +67,11 @@ function nodeState({ Status, Spec }) {
 }
 
 function pathTable(page, concerns) {
-  const rows = Object.values(page.data.paths?.Nodes ?? {}).flatMap(({ Node, MTU, Peers }) => Peers
+  const nodes = Object.values(page.data.paths?.Nodes ?? {});
+  const overloaded = new Set(nodes.filter((node) => node.Overloaded).map((node) => node.Node));
+  const rows = nodes.flatMap(({ Node, MTU, Peers }) => Peers
     .filter((peer) => concerns(Node) || concerns(peer.Node))
-    .map((peer) => ({ ...peer, name: `${Node} → ${peer.Node}`, ...pathState(peer, MTU, page.down) })));
+    .map((peer) => ({ ...peer, name: `${Node} → ${peer.Node}`, ...pathState(peer, MTU, page.down, [Node, peer.Node].find((end) => overloaded.has(end))) })));
   const figure = (heading, key, write) => [heading, (row) => typeof row[key] === 'number' && write(row[key]), (row) => row[key]];
   return table('paths', rows.sort(worstFirst), [
     ['Path', (row) => [row.name, detail(row.Endpoint)], (row) => row.name],
@@ -89,7 +91,8 @@ function pathKind({ Path = '', Relay }) {
   return Relay ? `${kind} via ${Relay}` : kind;
 }
 
-function pathState({ Node, Relay, Silent, Loss, MTU, Plain, HandshakeSeconds }, fullMtu, down) {
+function pathState({ Node, Relay, Silent, Loss, MTU, Plain, HandshakeSeconds }, fullMtu, down, overloaded) {
+  if (overloaded && !down.has(Node) && (Silent || Loss >= MAX_LOSS)) return { tone: 'warning', state: `${overloaded} is overloaded` };
   if (Silent || Loss === 1) return { tone: 'bad', state: 'no response' };
   if (down.has(Node)) return { tone: 'warning', state: 'node is down' };
   if (Loss >= MAX_LOSS) return { tone: 'warning', state: 'loses packets' };
