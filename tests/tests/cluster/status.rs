@@ -4,6 +4,7 @@
 mod advice;
 mod coverage;
 mod dead_host;
+mod idle_paths;
 mod of_managers;
 mod outages;
 mod remedies;
