@@ -28,6 +28,8 @@ pub const MAX_QUEUED: usize = 256;
 
 /// Sessions beside the current one, so that packets in flight of older ones are still accepted.
 const MAX_OTHER_SESSIONS: usize = 7;
+/// Handshakes whose responses are accepted. The oldest is forgotten.
+const MAX_INITIATED: usize = 4;
 
 /// The age at which the initiator renews a session that is in use, so that no packet waits for a
 /// handshake. This timer and the next four are WireGuard's own.
@@ -97,6 +99,8 @@ pub struct Tunnel {
     cipher: Cipher,
     macs: MacWriter,
     attempt: Option<Attempt>,
+    /// Oldest first. A busy peer may respond to a handshake after the next one has begun.
+    initiated: VecDeque<Initiated>,
     /// Whether the peer follows this implementation's rule for simultaneous handshakes.
     peer_is_shoal: bool,
     /// Of this node's last handshake.
@@ -118,10 +122,14 @@ pub struct Tunnel {
     keepalive_owed_since: Option<Instant>,
 }
 
-/// A handshake that this node has begun and not completed.
+/// An initiation without a response.
+struct Initiated {
+    handshake: InitiatedHandshake,
+    sent: Instant,
+}
+
+/// This node's effort to get a session, over one or more initiations.
 struct Attempt {
-    /// None if it was abandoned for one that the peer began at the same time.
-    handshake: Option<InitiatedHandshake>,
     since: Instant,
     retry_at: Instant,
 }
@@ -139,6 +147,7 @@ impl Tunnel {
             cipher: Cipher::default(),
             macs: MacWriter::new(&peer),
             attempt: None,
+            initiated: VecDeque::new(),
             peer_is_shoal: false,
             own_timestamp: [0; 12],
             peer_timestamp: [0; 12],
@@ -268,8 +277,11 @@ impl Tunnel {
             InitiatedHandshake::new(own, &self.peer, self.cipher, (index, timestamp), message);
         self.macs.write(message, now);
         self.initiated_at = Some(now);
+        if self.initiated.len() == MAX_INITIATED {
+            self.initiated.pop_front();
+        }
+        self.initiated.push_back(Initiated { handshake, sent: now });
         self.attempt = Some(Attempt {
-            handshake: Some(handshake),
             since: before.unwrap_or(now),
             retry_at: now + REKEY_TIMEOUT + jitter(),
         });
@@ -305,7 +317,7 @@ impl Tunnel {
             // If both handshakes were completed, each node would renew the session it began, and
             // both would collide again at the same time. An old initiation is no reason to abandon
             // this node's handshake: it may be a replay, which a restarted node cannot recognise.
-            self.attempt.iter_mut().for_each(|attempt| attempt.handshake = None);
+            self.initiated.clear();
         }
         self.add_other(Session::new(keys, index, false, now));
         Ok(())
@@ -314,21 +326,54 @@ impl Tunnel {
     /// Completes a handshake of this node. The peer waits for the session's first message.
     ///
     /// # Errors
-    /// When it does not answer the last initiation.
+    /// When it does not answer one of the last initiations.
     pub fn handle_response(
         &mut self,
         message: &[u8; RESPONSE_LEN],
         now: Instant,
     ) -> Result<(), Refused> {
-        let handshake = self.attempt.as_mut().and_then(|attempt| attempt.handshake.as_mut());
-        let handshake = handshake.filter(|handshake| handshake.index == read_index(message, 8));
-        let handshake = handshake.ok_or(Refused::UnknownSession)?;
+        let position = self.position_of(message).ok_or(Refused::UnknownSession)?;
+        let handshake = &mut self.initiated[position].handshake;
         let keys = handshake.finish(message).ok_or(Refused::NotAuthentic)?;
         let session = Session::new(keys, handshake.index, true, now);
+        // Later ones stay, because other implementations keep only their last response's keys.
+        self.initiated.drain(..=position);
         self.attempt = None;
         self.unanswered_since = None;
         self.make_current(session);
         Ok(())
+    }
+
+    /// When the initiation left that this response claims to answer.
+    #[must_use]
+    pub fn initiation_time(&self, response: &[u8; RESPONSE_LEN]) -> Option<Instant> {
+        Some(self.initiated[self.position_of(response)?].sent)
+    }
+
+    fn position_of(&self, response: &[u8; RESPONSE_LEN]) -> Option<usize> {
+        let index = read_index(response, 8);
+        self.initiated.iter().position(|initiated| initiated.handshake.index == index)
+    }
+
+    /// Whether a handshake of this node is in progress.
+    #[must_use]
+    pub fn is_initiating(&self) -> bool {
+        self.attempt.is_some()
+    }
+
+    /// Stops repeating the handshake, unless packets are queued. A late response still counts.
+    pub fn stop_initiating(&mut self) {
+        if self.queue.is_empty() {
+            self.attempt = None;
+        }
+    }
+
+    /// Lets the session expire without a successor, unless it carries another packet.
+    pub fn let_expire(&mut self) {
+        self.unanswered_since = None;
+        if let Some(session) = &mut self.current {
+            session.forget_packets();
+        }
     }
 
     /// Keeps a cookie for the next handshake message.
@@ -376,8 +421,9 @@ impl Tunnel {
         if is_packet {
             self.keepalive_owed_since.get_or_insert(now);
         }
-        if is_confirmation {
-            drop(self.attempt.take_if(|attempt| attempt.handshake.is_none()));
+        if is_confirmation && self.initiated.is_empty() {
+            // It was abandoned for the handshake that the peer began at the same time.
+            self.attempt = None;
         }
         if is_confirmation
             && let Some(at) = self.others.iter().position(|session| session.index == receiver)
@@ -392,6 +438,7 @@ impl Tunnel {
     /// Returns what is due. Call it some times a second.
     pub fn poll(&mut self, now: Instant) -> Due {
         let age = |then: Instant| now.saturating_duration_since(then);
+        self.initiated.retain(|initiated| age(initiated.sent) < REKEY_ATTEMPT_TIME);
         // Dropping a session overwrites its keys.
         self.others.retain(|session| age(session.since) < REJECT_AFTER_TIME);
         if self.current.as_ref().is_some_and(|session| age(session.since) >= REJECT_AFTER_TIME) {
@@ -417,6 +464,22 @@ impl Tunnel {
         if owed.is_some() && self.current.is_some() { Due::Keepalive } else { Due::Nothing }
     }
 
+    /// When [`Tunnel::poll`] has something to do next, unless a message is sent or received first.
+    /// Call it after a poll.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let sessions = self.current.iter().chain(&self.others);
+        let expiries = sessions.map(|session| session.since + REJECT_AFTER_TIME);
+        let timers = [
+            self.attempt.as_ref().map(|attempt| attempt.retry_at),
+            self.initiated.front().map(|initiated| initiated.sent + REKEY_ATTEMPT_TIME),
+            self.current.as_ref().and_then(|session| Some(session.since + session.renewal_age()?)),
+            self.unanswered_since.map(|since| since + KEEPALIVE_TIMEOUT + REKEY_TIMEOUT),
+            self.keepalive_owed_since.map(|since| since + KEEPALIVE_TIMEOUT),
+        ];
+        timers.into_iter().flatten().chain(expiries).min()
+    }
+
     fn session(&mut self, index: u32) -> Option<&mut Session> {
         self.current.iter_mut().chain(&mut self.others).find(|session| session.index == index)
     }
@@ -439,7 +502,9 @@ impl Tunnel {
             self.serial = self.serial.wrapping_add(1);
             let index = self.index | u32::from(self.serial);
             // The loop ends: there are far fewer sessions than serial numbers.
-            if self.session(index).is_none() {
+            let is_initiated =
+                self.initiated.iter().any(|initiated| initiated.handshake.index == index);
+            if !is_initiated && self.session(index).is_none() {
                 return index;
             }
         }

@@ -53,11 +53,23 @@ impl Session {
 
     /// Whether this node should begin the next session now.
     pub(super) fn needs_renewal(&self, age: Duration) -> bool {
-        let last_moment = REJECT_AFTER_TIME - KEEPALIVE_TIMEOUT - REKEY_TIMEOUT;
-        let by_age =
-            self.has_sent && age >= REKEY_AFTER_TIME || self.has_received && age >= last_moment;
         let is_worn = self.counter >= rekey_after_messages(self.keys.sending.cipher());
-        self.is_initiator && by_age || is_worn
+        is_worn || self.renewal_age().is_some_and(|renewal| age >= renewal)
+    }
+
+    pub(super) fn renewal_age(&self) -> Option<Duration> {
+        if !self.is_initiator {
+            None
+        } else if self.has_sent {
+            Some(REKEY_AFTER_TIME)
+        } else {
+            self.has_received.then(|| REJECT_AFTER_TIME - KEEPALIVE_TIMEOUT - REKEY_TIMEOUT)
+        }
+    }
+
+    pub(super) fn forget_packets(&mut self) {
+        self.has_sent = false;
+        self.has_received = false;
     }
 
     pub(super) fn begin_message(&mut self, is_packet: bool, header: &mut [u8; 16]) -> Option<u64> {

@@ -128,12 +128,11 @@ fn a_session_with_aes_is_renewed_after_fewer_messages() {
 }
 
 #[test]
-fn a_forged_or_late_response_does_not_change_the_handshake() {
+fn a_forged_or_overtaken_response_does_not_change_the_handshake() {
     let ([mut a, mut b], now) = (pair(), Instant::now());
     let old = initiation(&mut a, now);
     let late = response(&mut b, &old, now).unwrap();
     let first = initiation(&mut a, now);
-    assert_eq!(a.handle_response(&late, now), Err(Refused::UnknownSession));
     let answer = response(&mut b, &first, now).unwrap();
     for at in [13, 50] {
         let mut forged = answer;
@@ -141,9 +140,27 @@ fn a_forged_or_late_response_does_not_change_the_handshake() {
         assert_eq!(a.handle_response(&forged, now), Err(Refused::NotAuthentic));
     }
     assert_eq!(a.handle_response(&answer, now), Ok(()));
+    assert_eq!(a.handle_response(&late, now), Err(Refused::UnknownSession));
     assert_eq!(a.handle_response(&answer, now), Err(Refused::UnknownSession));
     assert_eq!(response(&mut b, &first, now), Err(Refused::Replayed));
     assert_eq!(response(&mut b, &old, now), Err(Refused::Replayed));
+}
+
+#[test]
+fn a_response_counts_after_the_handshake_was_repeated_or_stopped() {
+    let [mut a, mut b] = pair();
+    let start = Instant::now();
+    let times = [start, start + 5 * SECOND];
+    let responses = times.map(|sent| response(&mut b, &initiation(&mut a, sent), sent).unwrap());
+    a.stop_initiating();
+    let now = start + 20 * SECOND;
+    assert_eq!(a.poll(now), Due::Nothing);
+    for (late, sent) in responses.iter().zip(times) {
+        assert_eq!(a.initiation_time(late), Some(sent));
+        assert_eq!(a.handle_response(late, now), Ok(()));
+        let message = seal(&mut a, b"late", now).unwrap();
+        assert_eq!(open(&mut b, &message, now).unwrap(), b"late");
+    }
 }
 
 #[test]
