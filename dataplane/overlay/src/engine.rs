@@ -32,6 +32,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::fd::{AsFd as _, OwnedFd};
 use serde::{Deserialize, Serialize};
 use shoal_maps::MAX_WORKERS;
+use shoal_paths::Budget;
 use shoal_wireguard::Identity;
 use std::{
     collections::BTreeMap,
@@ -77,7 +78,7 @@ pub trait Engine: Send + Sync {
     fn unresponsive(&self) -> Vec<[u8; 32]>;
     /// Starts a measurement of the path to every peer, and begins a session with those that have
     /// none. The results are in the status after two seconds, or up to ten where long packets are
-    /// lost.
+    /// lost. Many peers are measured in turn, and are [pending](crate::PeerStatus::pending) until then.
     fn probe_paths(&self) -> Result<(), OverlayError>;
     /// The same for at least the peers with these public keys.
     fn probe_paths_to(&self, _keys: &[[u8; 32]]) -> Result<(), OverlayError> {
@@ -141,6 +142,7 @@ pub struct UserspaceEngine {
     public_key: [u8; 32],
     label_key: u64,
     peers: Arc<Mutex<PeerSet>>,
+    budget: Arc<Budget>,
     pub(crate) handshakes: MessageSender<HandshakeThreadMessage>,
     /// The lane's thread, or why there is none.
     lane: Result<MessageSender<LaneMessage>, LaneState>,
@@ -238,7 +240,9 @@ impl UserspaceEngine {
             channels.map_err(thread_failed)?.into_iter().unzip();
         let handles = keys.iter().cloned().zip(senders.iter().cloned());
         let handles = handles.map(|(identity, sender)| WorkerHandle { identity, sender }).collect();
-        let peers = Arc::new(Mutex::new(PeerSet::new(handles, next_number, peers)));
+        let budget = Arc::new(Budget::new(Instant::now()));
+        let peers = PeerSet::new(handles, next_number, peers, Arc::clone(&budget));
+        let peers = Arc::new(Mutex::new(peers));
         let (handshakes, messages) = channel().map_err(thread_failed)?;
         let mut threads =
             Threads { workers: Arc::from(senders), handshakes: handshakes.clone(), lane: None };
@@ -248,6 +252,7 @@ impl UserspaceEngine {
             public_key: public_keys[0],
             label_key,
             peers: Arc::clone(&peers),
+            budget: Arc::clone(&budget),
             handshakes,
             lane: Err(LaneState::Off),
             lane_drops: Arc::default(),
@@ -269,6 +274,8 @@ impl UserspaceEngine {
             engine.listen_port(),
             detours.clone(),
             Arc::clone(&engine.streams),
+            Arc::clone(&budget),
+            |to| source_to(to).is_some(),
         ));
         let handshake_thread = HandshakeThread {
             detours: detours.clone(),
@@ -285,7 +292,11 @@ impl UserspaceEngine {
         let parts = queues.into_iter().zip(sockets).zip(receivers);
         for (number, ((tun, socket), messages)) in parts.enumerate() {
             let drops = Arc::clone(&engine.drops[number]);
-            let node = LocalNode { worker_keys: Arc::clone(&worker_keys), source_to };
+            let node = LocalNode {
+                worker_keys: Arc::clone(&worker_keys),
+                source_to,
+                budget: Arc::clone(&budget),
+            };
             let key = public_keys[number];
             let worker = Worker::new(WorkerContext {
                 number,
@@ -333,6 +344,7 @@ impl UserspaceEngine {
             programs,
             identity: Arc::clone(identity),
             peers: Arc::clone(&self.peers),
+            budget: Arc::clone(&self.budget),
             messages,
             first_worker: threads.workers[0].clone(),
             drops: Arc::clone(&self.lane_drops),
@@ -472,9 +484,17 @@ impl Engine for UserspaceEngine {
     }
 
     fn probe_paths(&self) -> Result<(), OverlayError> {
-        self.tell_lane(LaneMessage::Check);
-        let sent = self.peers().probe_paths();
+        let keys = self.peers().keys();
+        self.probe_paths_to(&keys)
+    }
+
+    fn probe_paths_to(&self, keys: &[[u8; 32]]) -> Result<(), OverlayError> {
+        let sent = self.peers().probe_paths(keys);
         sent.map_err(|WorkerEnded| OverlayError::Stopped(self.device().into()))
+    }
+
+    fn own_traffic(&self) -> OwnTraffic {
+        OwnTraffic::of(&self.budget)
     }
 
     fn label_key(&self) -> u64 {

@@ -3,46 +3,51 @@
 
 pub(crate) mod announcement;
 pub(crate) mod echo;
+pub(crate) mod health;
 pub(crate) mod liveness;
 pub(crate) mod nat;
 pub(crate) mod path;
 pub(crate) mod peer;
 pub(crate) mod probe;
 pub(crate) mod routes;
+mod schedule;
 pub(crate) mod session;
 pub(crate) mod set;
+mod survey;
+mod timers;
 pub(crate) mod validation;
 
 use crate::{
     address::OuterHeader,
+    detours::placeholder,
     drops::{DropReason, Drops},
     packet::{ecn, mss, omitted::Checksums},
-    worker::{TICK, batch::Batch},
+    worker::batch::Batch,
 };
 use echo::OverlayAddresses;
+use health::Health;
 use routes::{LastRoute, Routes, destination};
+use schedule::Schedule;
 use session::{Consumed, HEADER, LocalNode, PeerSession, Received, endpoint::PathEvent};
 use shoal_maps::peer_of_index;
+use shoal_paths::{Budget, Member};
 use shoal_wireguard::{Admission, Cipher, HandshakeLimiter, Initiation, Message};
 use std::{
     collections::{HashMap, HashSet},
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Instant,
 };
+use survey::Survey;
 
 /// Handshake messages per second and worker that are handled without a cookie, the proof of the
 /// sender's address: some 20 ms of CPU time.
 pub(crate) const HANDSHAKES_PER_SECOND: u64 = 100;
-/// An idle session is checked once in this many ticks, so that a thousand idle peers cost almost
-/// nothing.
-const IDLE_TICKS: u32 = 4;
-
-/// Ticks after which this node's own address is checked: five seconds.
-const SOURCE_TICKS: u32 = 20;
-
-/// Time between two ticks of a worker without sessions, which has no timers to run.
-const UNUSED_INTERVAL: Duration = Duration::from_secs(60);
+/// The same for responses, which must cover all the handshakes that the budget allows in a second.
+const RESPONSES_PER_SECOND: u64 = Budget::PACKETS_PER_SECOND as u64 * (Budget::BURST.as_secs() + 1);
+/// Up to this many peers are connected and measured before they have traffic. That fits into one
+/// burst of the budget.
+pub(crate) const FEW_PEERS: usize = 7;
 
 /// The whole set of peers, with the changes since the previous set.
 pub(crate) struct PeerTableUpdate {
@@ -89,13 +94,25 @@ pub(crate) struct PeerTable {
     device_mtu: u16,
     /// This node's overlay address, if it is known.
     own_address: Option<Ipv4Addr>,
-    /// The address of one peer outside the tunnel, and this node's address towards it.
-    last_source: Option<(IpAddr, IpAddr)>,
+    last_source: Option<timers::Source>,
+    next_source_check: Instant,
+    /// Whether an anchor sees this node at a translated address.
+    is_behind_nat: bool,
     /// Peers that announced their workers' keys.
     announced: Vec<(u32, Vec<[u8; 32]>)>,
     /// Only the first worker has any.
     path_events: Vec<PathEvent>,
-    ticks: u32,
+    has_few_peers: bool,
+    schedule: Schedule,
+    survey: Survey,
+    health: Health,
+    /// Peers by the addresses from which their messages are expected. Empty if there are few, because
+    /// they all get a handshake anyway.
+    senders: HashMap<SocketAddr, u32>,
+    /// Peers with traffic that the first worker does not see.
+    used: Vec<u32>,
+    /// Peers whose checks have begun.
+    checked: Vec<u32>,
     last_tick: Instant,
     /// Whether another engine replaces this one. It begins all new sessions.
     hands_over: bool,
@@ -114,7 +131,7 @@ impl PeerTable {
         PeerTable {
             node,
             is_first,
-            limiter: HandshakeLimiter::new(&key, HANDSHAKES_PER_SECOND, Instant::now()),
+            limiter: HandshakeLimiter::new(&key, RESPONSES_PER_SECOND, Instant::now()),
             sessions: HashMap::new(),
             available: HashSet::new(),
             needed: Vec::new(),
@@ -123,9 +140,17 @@ impl PeerTable {
             device_mtu,
             own_address: None,
             last_source: None,
+            next_source_check: Instant::now(),
+            is_behind_nat: false,
             announced: Vec::new(),
             path_events: Vec::new(),
-            ticks: 0,
+            has_few_peers: true,
+            schedule: Schedule::default(),
+            survey: Survey::new(u16::from_le_bytes([key[0], key[1]])),
+            health: Health::new(Instant::now()),
+            senders: HashMap::new(),
+            used: Vec::new(),
+            checked: Vec::new(),
             last_tick: Instant::now(),
             hands_over: false,
             drops,
@@ -141,7 +166,14 @@ impl PeerTable {
     pub(crate) fn set_device_mtu(&mut self, mtu: u16) {
         self.device_mtu = mtu;
         if self.is_first {
-            self.sessions.values_mut().for_each(|session| session.set_device_mtu(mtu));
+            self.change_all(|session| session.set_device_mtu(mtu));
+        }
+    }
+
+    fn change_all(&mut self, mut change: impl FnMut(&mut PeerSession)) {
+        for (peer, session) in &mut self.sessions {
+            change(session);
+            self.schedule.wake(*peer, &mut session.slot);
         }
     }
 
@@ -152,6 +184,9 @@ impl PeerTable {
         let mut sessions = std::mem::take(&mut self.sessions);
         sessions.extend(update.new_sessions);
         let available = std::mem::take(&mut self.available);
+        self.has_few_peers = update.peers.len() <= FEW_PEERS;
+        self.senders.clear();
+        let mut rotation = Vec::new();
         for peer in update.peers.iter() {
             if available.contains(&peer.number) {
                 self.available.insert(peer.number);
@@ -159,14 +194,26 @@ impl PeerTable {
             let Some(mut session) = sessions.remove(&peer.number) else { continue };
             session.set_overlay_addresses(peer.addresses);
             session.set_cipher(peer.cipher);
+            session.set_among_few(self.has_few_peers);
             session.set_source_lookup(self.node.source_to);
             if self.is_first {
                 session.set_keepalive(peer.keepalive);
+                session.set_behind_nat(self.is_behind_nat);
                 session.set_device_mtu(self.device_mtu);
                 peer.endpoint.into_iter().for_each(|endpoint| session.set_endpoint(endpoint));
             }
+            if self.is_first
+                && !self.has_few_peers
+                && let Some(addresses) = peer.addresses
+            {
+                rotation.push(peer.number);
+                self.senders.insert(placeholder(Member(addresses.peer)), peer.number);
+                self.senders.extend(session.endpoint().map(|endpoint| (endpoint, peer.number)));
+            }
+            self.schedule.wake(peer.number, &mut session.slot);
             self.sessions.insert(peer.number, session);
         }
+        self.survey.set_rotation(rotation);
         self.set_routes(update.routes);
     }
 
@@ -192,15 +239,16 @@ impl PeerTable {
         now: Instant,
     ) {
         self.available.remove(&peer);
+        session.set_among_few(self.has_few_peers);
         if !self.hands_over {
             session.prepare(out, now);
         }
+        self.schedule.wake(peer, &mut session.slot);
         self.sessions.insert(peer, session);
     }
 
     /// Sets whether another engine replaces this one. If the other engine fails, this is called
-    /// with false. Then all peers get new sessions, since they may have changed to the other
-    /// engine's.
+    /// with false. Then sessions are renewed, since peers may have changed to the other engine's.
     pub(crate) fn set_hands_over(
         &mut self,
         hands_over: bool,
@@ -209,14 +257,24 @@ impl PeerTable {
         flush: impl Fn(&mut Batch),
     ) {
         if self.hands_over && !hands_over {
-            for session in self.sessions.values_mut() {
-                session.renew(out, now);
+            let has_few_peers = self.has_few_peers;
+            self.change_all(|session| {
+                if has_few_peers || session.is_up(now) {
+                    session.renew(out, now);
+                }
                 if out.is_full() {
                     flush(out);
                 }
-            }
+            });
         }
         self.hands_over = hands_over;
+    }
+
+    /// See [`PeerSession::take_over`].
+    pub(crate) fn take_over(&mut self, peer: u32, out: &mut Batch, now: Instant) {
+        if let Some(session) = self.session_of(peer) {
+            session.take_over(out, now);
+        }
     }
 
     /// Whether a message is for this engine, and not for another one that shares its port.
@@ -235,12 +293,25 @@ impl PeerTable {
         std::mem::take(&mut self.announced)
     }
 
+    /// Peers whose traffic has to be reported to the first worker.
+    pub(crate) fn take_used(&mut self) -> Vec<u32> {
+        std::mem::take(&mut self.used)
+    }
+
+    /// Peers whose checks have begun since the last call.
+    pub(crate) fn take_checked(&mut self) -> Vec<u32> {
+        std::mem::take(&mut self.checked)
+    }
+
     pub(crate) fn take_path_events(&mut self) -> Vec<PathEvent> {
         std::mem::take(&mut self.path_events)
     }
 
+    /// Wakes the session, since the caller may change it.
     pub(crate) fn session_of(&mut self, peer: u32) -> Option<&mut PeerSession> {
-        self.sessions.get_mut(&peer)
+        let session = self.sessions.get_mut(&peer)?;
+        self.schedule.wake(peer, &mut session.slot);
+        Some(session)
     }
 
     /// See [`PeerSession::retry`].
@@ -248,13 +319,14 @@ impl PeerTable {
         if !self.hands_over
             && let Some(session) = self.sessions.get_mut(&peer)
         {
+            self.schedule.wake(peer, &mut session.slot);
             session.retry(out, &self.drops, now);
         }
     }
 
     /// Starts to check whether the peer responds, because another worker waits for its response.
     pub(crate) fn expect_response(&mut self, peer: u32) {
-        self.sessions.get_mut(&peer).into_iter().for_each(PeerSession::expect_response);
+        self.session_of(peer).into_iter().for_each(PeerSession::expect_response);
     }
 
     /// Sends a packet of the lane's thread.
@@ -266,6 +338,7 @@ impl PeerTable {
         now: Instant,
     ) {
         if let Some(session) = self.sessions.get_mut(&peer) {
+            self.schedule.wake(peer, &mut session.slot);
             session.send_for_lane(packet, out, &self.drops, now);
         }
     }
@@ -281,6 +354,10 @@ impl PeerTable {
         let peer = self.last_routes[0].peer_of(address, &self.routes).ok_or(DropReason::NoPeer)?;
         let mut session = self.sessions.get_mut(&peer);
         if let Some(session) = &mut session {
+            self.schedule.wake(peer, &mut session.slot);
+            if !self.hands_over {
+                session.retire_if_stale(now);
+            }
             session.retire_if_doubtful(now);
             session.follow_first_worker();
         }
@@ -297,7 +374,7 @@ impl PeerTable {
             }
             None if self.is_first => Err(DropReason::NoPeer),
             Some(session) => {
-                session.prepare(out, now);
+                session.handle_diverted_packet(out, now);
                 Ok(SendVia::FirstWorker)
             }
             None => {
@@ -318,9 +395,9 @@ impl PeerTable {
         now: Instant,
     ) -> Option<(usize, Checksums)> {
         let result = match Message::parse(datagram) {
-            Some(Message::Data { receiver, counter }) => {
-                self.handle_data(from, (receiver, counter), datagram, out, now)
-            }
+            Some(Message::Data { receiver, counter }) => self
+                .handle_data(from, (receiver, counter), datagram, out, now)
+                .inspect_err(|_| self.handle_stray_message(from.peer, out, now)),
             Some(Message::Response(response)) => admit(&mut self.limiter, from, response, out)
                 .and_then(|()| {
                     let session = self.session(datagram)?;
@@ -341,6 +418,15 @@ impl PeerTable {
         })
     }
 
+    fn handle_stray_message(&mut self, from: SocketAddr, out: &mut Batch, now: Instant) {
+        if !self.hands_over
+            && let Some(peer) = self.senders.get(&from)
+            && let Some(session) = self.session_of(*peer)
+        {
+            session.handle_stray_message(out, now);
+        }
+    }
+
     fn handle_data(
         &mut self,
         from: OuterHeader,
@@ -351,6 +437,7 @@ impl PeerTable {
     ) -> Result<Option<(usize, Checksums)>, DropReason> {
         let peer = peer_of_index(message.0);
         let session = self.sessions.get_mut(&peer).ok_or(DropReason::UnknownSession)?;
+        self.schedule.wake(peer, &mut session.slot);
         let received = session.handle_data(from, message, datagram, out, now)?;
         self.path_events.extend(session.take_new_source());
         match received {
@@ -361,6 +448,10 @@ impl PeerTable {
                 let packet = &mut datagram[HEADER..HEADER + len];
                 match session.handle_engine_packet(packet, &self.node, out, &self.drops, now) {
                     Consumed::No => {
+                        let is_of_lane = |own| crate::lane::message::kind_of(packet, own).is_some();
+                        if !self.own_address.is_some_and(is_of_lane) {
+                            session.handle_delivery(len, now);
+                        }
                         // The local kernel sends TCP segments of the size (MSS) that the peer's SYN
                         // offers.
                         let path_mtu = session.path_mtu();
@@ -389,7 +480,7 @@ impl PeerTable {
     /// The session that a message is for.
     fn session(&mut self, message: &[u8]) -> Result<&mut PeerSession, DropReason> {
         let receiver = Message::parse(message).and_then(|message| message.receiver());
-        let session = receiver.and_then(|index| self.sessions.get_mut(&peer_of_index(index)));
+        let session = receiver.and_then(|index| self.session_of(peer_of_index(index)));
         session.ok_or(DropReason::UnknownSession)
     }
 
@@ -403,112 +494,16 @@ impl PeerTable {
         out: &mut Batch,
         now: Instant,
     ) {
-        let result = match self.sessions.get_mut(&peer) {
-            Some(session) => session
-                .handle_initiation(from, initiation, out, now)
-                .map(|()| self.path_events.extend(session.take_new_source())),
-            None => Err(DropReason::UnknownPeer),
+        let Some(session) = self.session_of(peer) else {
+            return self.drops.count(DropReason::UnknownPeer, 1);
         };
-        result.unwrap_or_else(|reason| self.drops.count(reason, 1));
-    }
-
-    /// How long the next tick can wait if the table gets no input meanwhile.
-    pub(crate) fn tick_interval(&self) -> Duration {
-        if self.sessions.is_empty() {
-            UNUSED_INTERVAL
-        } else if self.sessions.values().all(PeerSession::is_idle) {
-            TICK * IDLE_TICKS
-        } else {
-            TICK
+        match session
+            .handle_initiation(from, initiation, out, now)
+            .map(|()| session.take_new_source())
+        {
+            Ok(event) => self.path_events.extend(event),
+            Err(reason) => self.drops.count(reason, 1),
         }
-    }
-
-    /// Runs the timers of all sessions. Call it every 250 ms, or after [`Self::tick_interval`].
-    /// `flush` is called when a batch is full. Datagrams in `unfragmented` must be sent with DF set.
-    pub(crate) fn tick(
-        &mut self,
-        out: &mut Batch,
-        unfragmented: &mut Batch,
-        now: Instant,
-        mut flush: impl FnMut(&mut Batch, &mut Batch),
-    ) {
-        self.limiter.tick(now);
-        // This call also stands for the ticks that the worker has slept through.
-        let passed = now.saturating_duration_since(self.last_tick);
-        let steps = (passed.div_duration_f64(TICK) as u32).max(1);
-        self.last_tick = now;
-        self.ticks = self.ticks.wrapping_add(steps);
-        if self.is_first && self.ticks % SOURCE_TICKS < steps {
-            self.check_source();
-        }
-        for (number, session) in &mut self.sessions {
-            let idle_tick = number.wrapping_add(self.ticks) % IDLE_TICKS < steps;
-            if !idle_tick && session.is_idle() {
-                continue;
-            }
-            session.tick(&self.node, out, unfragmented, &self.drops, now);
-            if session.is_handshake_overdue() {
-                self.path_events.extend(session.silence());
-            }
-            if out.is_full() || unfragmented.is_full() {
-                flush(out, unfragmented);
-            }
-        }
-    }
-
-    /// Measures all paths again if this node has another address outside the tunnel than before. It
-    /// may be behind a NAT device now.
-    fn check_source(&mut self) {
-        let direct = self.sessions.iter().filter(|(_, session)| !session.has_detour());
-        let endpoints = direct.filter_map(|(peer, s)| Some((peer, s.endpoint()?)));
-        let Some((_, to)) = endpoints.min_by_key(|(peer, _)| **peer) else { return };
-        let Some(source) = (self.node.source_to)(to) else { return };
-        let last = self.last_source.replace((to.ip(), source));
-        if last.is_some_and(|(peer, last)| peer == to.ip() && last != source) {
-            self.sessions.values_mut().for_each(PeerSession::path_changed);
-        }
-    }
-
-    /// Starts a measurement of the path to every peer.
-    pub(crate) fn probe_paths(
-        &mut self,
-        out: &mut Batch,
-        now: Instant,
-        flush: impl Fn(&mut Batch),
-    ) {
-        for session in self.sessions.values_mut() {
-            session.probe_path(out, now);
-            if out.is_full() {
-                flush(out);
-            }
-        }
-    }
-
-    /// Checks which peers respond. `late`: this check is later than it should be. Returns whether
-    /// responses are missing, and whether a peer became unresponsive or responds again. Peers that
-    /// get an echo request are added to `requested`.
-    pub(crate) fn check_liveness(
-        &mut self,
-        out: &mut Batch,
-        now: Instant,
-        late: bool,
-        requested: &mut Vec<u32>,
-        mut flush: impl FnMut(&mut Batch),
-    ) -> (bool, bool) {
-        let (mut is_waiting, mut changed) = (false, false);
-        for (peer, session) in &mut self.sessions {
-            let check = session.check_liveness(out, &self.drops, now, late);
-            is_waiting |= check.is_waiting;
-            changed |= check.changed;
-            if check.is_overdue {
-                self.path_events.extend(session.silence());
-            }
-            requested.extend(check.send_request.then_some(*peer));
-            if out.is_full() {
-                flush(out);
-            }
-        }
-        (is_waiting, changed)
     }
 }
 

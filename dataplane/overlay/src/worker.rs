@@ -299,12 +299,21 @@ impl Worker {
                 WorkerMessage::Paths(message) => {
                     data_path.handle_path_message(context, message, now)
                 }
-                WorkerMessage::ProbePaths => {
+                WorkerMessage::Used(peers) => {
+                    for peer in peers {
+                        if let Some(session) = context.peers.session_of(peer) {
+                            session.handle_unseen_traffic(now);
+                        }
+                    }
+                }
+                WorkerMessage::TakeOver(peer) => {
+                    context.peers.take_over(peer, &mut data_path.out, now)
+                }
+                WorkerMessage::ProbePaths(peers) => {
                     if let Some(paths) = &mut context.paths {
                         paths.hurry(now);
                     }
-                    let WorkerContext { peers, socket, drops, .. } = context;
-                    peers.probe_paths(&mut data_path.out, now, |out| socket.send(out, drops));
+                    context.peers.probe_paths(peers, &mut data_path.out, now);
                 }
                 WorkerMessage::HandOver(relay) => {
                     let WorkerContext { peers, socket, drops, relay_state, .. } = context;
@@ -322,6 +331,7 @@ impl Worker {
                     let WorkerContext { peers, socket, drops, relay_state, .. } = context;
                     let flush = |out: &mut Batch| socket.send(out, drops);
                     socket.report_headers(true);
+                    next_liveness_check.get_or_insert(now + CHECK_INTERVAL);
                     peers.set_hands_over(false, &mut data_path.out, now, flush);
                     let relay = relay_state.relay.take().filter(|_| !relay_state.hands_over);
                     *relay_state = RelayState { is_reading: true, hands_over: false, relay };
@@ -362,6 +372,22 @@ impl Worker {
             peers.tick(out, unfragmented, now, send);
             send(out, unfragmented);
             self.idle_until = Some(now + peers.tick_interval());
+            self.tell_other_threads();
+        }
+    }
+
+    fn tell_other_threads(&mut self) {
+        let WorkerContext { peers, threads, .. } = &mut self.context;
+        let used = peers.take_used();
+        if !used.is_empty() {
+            // If the message is lost, further traffic repeats it.
+            let _ = threads.workers[0].try_send(WorkerMessage::Used(used));
+        }
+        for peer in peers.take_checked() {
+            if let Some(lane) = &threads.lane {
+                // If the message is lost, the lane keeps its last state.
+                let _ = lane.try_send(LaneMessage::Check(peer));
+            }
         }
     }
 
@@ -382,6 +408,7 @@ impl Worker {
         let (is_waiting, changed) = peers.check_liveness(out, now, is_late, &mut requested, flush);
         socket.send(out, drops);
         self.next_liveness_check = is_waiting.then(|| now + CHECK_INTERVAL);
+        self.idle_until = None;
         if *number > 0 {
             for peer in requested {
                 // The first worker checks whether the peer is unresponsive, or only unreachable
@@ -504,6 +531,8 @@ impl Worker {
                 ready.messages = true;
             } else if data == Event::Timer as u64 {
                 self.timer.expired();
+                let delay = now.saturating_duration_since(next.max(start));
+                self.context.peers.handle_timer_delay(delay, *now);
                 is_due = true;
             } else if data == Event::Datagram as u64 {
                 // Also after a socket error, which the next call clears.

@@ -18,9 +18,7 @@ use std::{
 
 /// Shortest time between two saves of the table.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval of keepalives to peers behind a possible NAT device, seconds. A restarted node does not
-/// know yet which peers those are. So it sends keepalives to all, and has its sessions again before
-/// they are needed.
+/// Interval of keepalives on paths that have to stay open through NAT or a firewall, seconds.
 const KEEPALIVE: u16 = 25;
 
 /// Why a table was not applied.

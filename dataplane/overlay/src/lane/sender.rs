@@ -7,6 +7,8 @@
 //! ```
 
 use super::LaneState;
+use shoal_common::Backoff;
+use shoal_paths::{Budget, Priority};
 use std::time::{Duration, Instant};
 
 /// How long the programs may send after a confirmation. So long they can ignore a new firewall rule.
@@ -14,10 +16,12 @@ const LEASE: Duration = Duration::from_millis(500);
 /// How long the receiver accepts messages after a request.
 pub(super) const RECEIVER_LEASE: Duration = Duration::from_secs(2);
 /// Time without demand after which a lane closes.
-const IDLE: Duration = Duration::from_secs(10);
+pub(super) const IDLE: Duration = Duration::from_secs(10);
 /// WireGuard's Rekey-After-Time. The engine carries the packets until the next session is open.
 const REKEY_AFTER: Duration = Duration::from_secs(120);
-/// Time for the response to a handshake.
+/// For this long after a demand, traffic outweighs the renewals.
+const BUSY: Duration = Duration::from_millis(600);
+/// Time for the response to the first handshake. It then backs off, up to [`REST`].
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Time after a failure before the next attempt.
 const REST: Duration = Duration::from_secs(10);
@@ -36,14 +40,17 @@ pub(super) enum Command {
 #[derive(Clone, Copy)]
 enum Phase {
     Closed { until: Instant },
-    Opening { since: Instant },
+    Opening { until: Instant },
     Open { since: Instant, lost: u8 },
 }
 
-/// `handle_*` take events, and [`Sender::poll`] is called in each interval. Whenever
+/// `handle_*` take events, and [`Sender::poll_within`] is called in each interval. Whenever
 /// [`Sender::is_open`] is false, the caller removes the session.
+#[derive(Clone)]
 pub(super) struct Sender {
     phase: Phase,
+    open_timeout: Backoff,
+    busy_until: Instant,
     wanted_until: Instant,
     /// Until when a check of the path waits for a result.
     checked_until: Instant,
@@ -54,7 +61,14 @@ pub(super) struct Sender {
 impl Sender {
     pub(super) fn new(now: Instant) -> Sender {
         let phase = Phase::Closed { until: now };
-        Sender { phase, wanted_until: now, checked_until: now, state: None }
+        Sender {
+            phase,
+            open_timeout: Backoff::new(OPEN_TIMEOUT, REST),
+            busy_until: now,
+            wanted_until: now,
+            checked_until: now,
+            state: None,
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -73,6 +87,7 @@ impl Sender {
     /// The peer gets enough short packets.
     pub(super) fn handle_demand(&mut self, now: Instant) {
         self.wanted_until = now + IDLE;
+        self.busy_until = now + BUSY;
     }
 
     /// Somebody wants to know whether the lane works now.
@@ -84,17 +99,41 @@ impl Sender {
     }
 
     /// `is_usable`: the engine reaches the peer, and is not being replaced.
-    pub(super) fn poll(&mut self, is_usable: bool, now: Instant) -> Option<Command> {
+    pub(super) fn poll_within(
+        &mut self,
+        budget: &Budget,
+        is_usable: bool,
+        now: Instant,
+    ) -> Option<Command> {
+        let before = self.clone();
+        let command = self.poll(is_usable, now)?;
+        // The engine carries the packets of a lane that has to wait.
+        let priority =
+            if now < self.checked_until { Priority::Upkeep } else { Priority::Background };
+        let is_allowed = match command {
+            Command::Open => budget.spend(priority, 1, now),
+            // A busy lane saves more work than its renewals cost.
+            Command::Renew(_) if now < self.busy_until && budget.slowdown() == 1 => true,
+            Command::Renew(_) => budget.spend(priority, 2, now),
+        };
+        if !is_allowed {
+            *self = before;
+        }
+        is_allowed.then_some(command)
+    }
+
+    fn poll(&mut self, is_usable: bool, now: Instant) -> Option<Command> {
         let goes_on = is_usable && self.is_wanted(now);
         match self.phase {
             Phase::Closed { until } if !goes_on || now < until => {}
             _ if !goes_on => self.close(now),
-            Phase::Opening { since } if now < since + OPEN_TIMEOUT => {}
+            Phase::Opening { until } if now < until => {}
             Phase::Open { since, .. } if now < since + REKEY_AFTER => {
                 return Some(Command::Renew(now - since));
             }
             _ => {
-                self.phase = Phase::Opening { since: now };
+                let timeout = self.open_timeout.advance_with_jitter().max(OPEN_TIMEOUT);
+                self.phase = Phase::Opening { until: now + timeout };
                 return Some(Command::Open);
             }
         }
@@ -104,6 +143,7 @@ impl Sender {
     /// The handshake is complete.
     pub(super) fn handle_opened(&mut self, now: Instant) {
         self.phase = Phase::Open { since: now, lost: 0 };
+        self.open_timeout.reset();
     }
 
     /// The peer has answered the request that was sent at this age. Returns the new lease, from now.
@@ -176,6 +216,20 @@ mod tests {
         sender.handle_demand(later);
         assert!(sender.poll(true, later) == Some(Command::Open) && !sender.is_open());
         assert_eq!(sender.poll(true, later + OPEN_TIMEOUT), Some(Command::Open));
+    }
+
+    #[test]
+    fn without_budget_only_a_busy_lane_of_a_healthy_node_is_renewed() {
+        let (mut sender, now) = opened_by(Sender::handle_demand);
+        let budget = Budget::new(now);
+        budget.charge(5 * Budget::PACKETS_PER_SECOND, now);
+        assert!(sender.poll_within(&budget, true, now).is_some());
+        assert_eq!(sender.poll_within(&budget, true, now + BUSY), None);
+        budget.set_slowdown(2);
+        assert_eq!(sender.poll_within(&budget, true, now), None);
+        sender.close(now);
+        assert_eq!(sender.poll_within(&budget, true, now), None);
+        assert_eq!(sender.poll_within(&Budget::new(now), true, now), Some(Command::Open));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::{
     LaneState,
     message::{Control, Renewal},
     programs::{Direction, Path, Programs, Session},
-    sender::{Command, RECEIVER_LEASE, Sender},
+    sender::{Command, IDLE, RECEIVER_LEASE, Sender},
 };
 use crate::{
     DropReason, OverlayAddresses,
@@ -24,6 +24,7 @@ use ring::rand::{SystemRandom, generate};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use shoal_links::{HostRoute, route_of_host};
 use shoal_maps::lane::{Count, INDEX_BIT, MAX_SESSIONS, REJECT_AFTER_NANOS};
+use shoal_paths::Budget;
 use shoal_wireguard::{INITIATION_LEN, Identity, OneWayHandshake, RESPONSE_LEN};
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -45,8 +46,8 @@ const ROUTE_INTERVALS: u32 = 5;
 pub(crate) enum LaneMessage {
     /// A packet from a peer that [looks like](super::message::kind_of) one for this thread.
     Packet(u32, Vec<u8>),
-    /// Find out which lanes work.
-    Check,
+    /// Find out whether the lane to a peer works.
+    Check(u32),
     /// The device has another MTU.
     SetMtu(u16),
     /// While one engine replaces another, neither opens or renews a lane.
@@ -91,6 +92,7 @@ pub(crate) struct LaneThread {
     pub(crate) programs: Programs,
     pub(crate) identity: Arc<Identity>,
     pub(crate) peers: Arc<Mutex<PeerSet>>,
+    pub(crate) budget: Arc<Budget>,
     pub(crate) messages: MessageReceiver<LaneMessage>,
     pub(crate) first_worker: MessageSender<WorkerMessage>,
     pub(crate) drops: Arc<Drops>,
@@ -103,6 +105,7 @@ impl LaneThread {
     pub(crate) fn run(mut self) {
         let mut all: HashMap<u32, Lanes> = HashMap::new();
         let (mut next_tick, mut ticks) = (Instant::now(), 0_u32);
+        let mut last_demands: HashMap<u32, Instant> = HashMap::new();
         loop {
             let now = Instant::now();
             self.messages.clear_wakeup();
@@ -115,12 +118,10 @@ impl LaneThread {
                     LaneMessage::Packet(peer, packet) => {
                         self.handle_packet(&mut all, peer, &packet)
                     }
-                    LaneMessage::Check => {
-                        let numbers = self.peers.lock().numbers();
-                        for number in numbers.into_iter().take(MAX_PEERS - all.len()) {
-                            self.lanes(&mut all, number, now);
+                    LaneMessage::Check(number) => {
+                        if let Some(lanes) = self.lanes(&mut all, number, now) {
+                            lanes.sender.handle_check(now);
                         }
-                        all.values_mut().for_each(|lanes| lanes.sender.handle_check(now));
                     }
                     LaneMessage::SetMtu(mtu) => self.mtu = mtu,
                     LaneMessage::SetPaused(is_paused) => self.is_paused = is_paused,
@@ -132,12 +133,17 @@ impl LaneThread {
                 }
             }
             while let Some(number) = self.next_wanted() {
-                if let Some(lanes) = self.lanes(&mut all, number, now) {
+                // Among many peers, one burst of packets is not worth a lane.
+                let is_repeated =
+                    last_demands.insert(number, now).is_some_and(|last| now < last + IDLE);
+                let is_worthwhile = is_repeated || self.peers.lock().has_few_peers();
+                if is_worthwhile && let Some(lanes) = self.lanes(&mut all, number, now) {
                     lanes.sender.handle_demand(now);
                 }
             }
             if now >= next_tick {
                 (next_tick, ticks) = (now + CHECK_INTERVAL, ticks.wrapping_add(1));
+                last_demands.retain(|_, last| now < *last + IDLE);
                 all.retain(|_, lanes| self.tick(lanes, ticks.is_multiple_of(ROUTE_INTERVALS), now));
             }
             if handled < MAX_PASS_PACKETS {
@@ -197,7 +203,8 @@ impl LaneThread {
     fn advance(&self, lanes: &mut Lanes, now: Instant) {
         let Lanes { peer, sender, handshake, outgoing, .. } = lanes;
         let is_direct = peer.record.is_reachable(now) && !peer.record.has_detour();
-        match (sender.poll(!self.is_paused && is_direct, now), outgoing) {
+        let command = sender.poll_within(&self.budget, !self.is_paused && is_direct, now);
+        match (command, outgoing) {
             (Some(Command::Open), _) => {
                 let (begun, initiation) = OneWayHandshake::begin(&self.identity, &peer.key);
                 *handshake = Some(begun);

@@ -5,6 +5,8 @@
 //! further interval. After [`RESPONSE_TIMEOUT`] and two round trips it is unresponsive, until
 //! something authentic arrives. A peer that is sent no packets gets no requests, so idle peers cost nothing.
 
+use shoal_common::Backoff;
+use shoal_paths::Priority;
 use std::time::{Duration, Instant};
 
 /// Interval of the checks, and of the echo requests, while a response is missing.
@@ -18,6 +20,22 @@ const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 
 /// Interval of the echo requests to an unresponsive peer. They detect its return.
 const UNRESPONSIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// After this wait the interval backs off, up to [`MAX_INTERVAL`].
+const BACK_OFF_AFTER: Duration = Duration::from_secs(60);
+const MAX_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What decides how long a peer may take to respond.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Patience {
+    /// The calling thread was delayed and may not have read the peer's response yet.
+    pub(crate) is_late: bool,
+    /// The path's round trip, if it was measured.
+    pub(crate) round_trip: Option<Duration>,
+    /// Multiplies intervals and timeouts.
+    pub(crate) slowdown: u32,
+    /// A handshake, and perhaps a search for a path, come first. This doubles the timeout.
+    pub(crate) is_first_contact: bool,
+}
 
 /// The liveness of one peer.
 #[derive(Default, Debug)]
@@ -27,7 +45,16 @@ pub(crate) struct Liveness {
     /// When the wait for a response began.
     waiting_since: Option<Instant>,
     last_request: Option<Instant>,
+    /// How long the wait had lasted when the budget withheld a request.
+    paused_after: Option<Duration>,
+    long_outage: Option<LongOutage>,
     unresponsive: bool,
+}
+
+#[derive(Debug)]
+struct LongOutage {
+    backoff: Backoff,
+    interval: Duration,
 }
 
 /// The result of a check.
@@ -58,6 +85,16 @@ impl Liveness {
         self.unresponsive
     }
 
+    /// Whether checks have something to do.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.sent || self.waiting_since.is_some()
+    }
+
+    /// Call it when the checks pause. What has arrived so far is no response to later packets.
+    pub(crate) fn reset(&mut self) {
+        *self = Liveness::default();
+    }
+
     /// `late`: the calling thread was delayed and may not have read the peer's response yet.
     /// `round_trip`: that of the path, if it was measured.
     pub(crate) fn check(
@@ -66,35 +103,76 @@ impl Liveness {
         late: bool,
         round_trip: Option<Duration>,
     ) -> LivenessCheck {
+        let patience = Patience { is_late: late, round_trip, slowdown: 1, is_first_contact: false };
+        self.check_within(now, patience, |_| true)
+    }
+
+    /// `may_send` is asked before each request. The time for which it withholds one does not count
+    /// against the peer.
+    pub(crate) fn check_within(
+        &mut self,
+        now: Instant,
+        patience: Patience,
+        may_send: impl FnOnce(Priority) -> bool,
+    ) -> LivenessCheck {
         let sent = std::mem::take(&mut self.sent);
         if std::mem::take(&mut self.received) {
             // Packets that were sent in the same interval need no response. Packets that are sent
             // later do.
             let changed = std::mem::take(&mut self.unresponsive);
-            (self.waiting_since, self.last_request) = (None, None);
+            self.reset();
             return LivenessCheck { changed, ..LivenessCheck::default() };
         }
+        if let Some(waited) = self.paused_after.take() {
+            self.waiting_since = Some(now - waited);
+        }
         if sent && self.waiting_since.is_none()
-            || late && self.waiting_since.is_some() && !self.unresponsive
+            || patience.is_late && self.waiting_since.is_some() && !self.unresponsive
         {
             self.waiting_since = Some(now);
         }
         let Some(since) = self.waiting_since else { return LivenessCheck::default() };
         let waited = now.saturating_duration_since(since);
-        let far = round_trip.unwrap_or_default().min(MAX_ROUND_TRIP) * 2;
+        let far = patience.round_trip.unwrap_or_default().min(MAX_ROUND_TRIP) * 2;
+        let factor = patience.slowdown * if patience.is_first_contact { 2 } else { 1 };
         // Half an interval makes no difference, so a near peer does not get one more check.
-        let timeout = RESPONSE_TIMEOUT + far.saturating_sub(CHECK_INTERVAL / 2);
-        let changed = !self.unresponsive && waited >= timeout;
+        let timeout = RESPONSE_TIMEOUT * factor + far.saturating_sub(CHECK_INTERVAL / 2);
+        let was_asked = self.last_request.is_some();
+        let changed = !self.unresponsive && was_asked && waited >= timeout;
         self.unresponsive |= changed;
-        let interval = if self.unresponsive { UNRESPONSIVE_INTERVAL } else { CHECK_INTERVAL };
-        let is_due =
-            self.last_request.is_none_or(|at| now.saturating_duration_since(at) >= interval);
-        let send_request = waited >= CHECK_INTERVAL && is_due;
+        let interval = self.interval() * patience.slowdown;
+        let is_due = waited >= CHECK_INTERVAL * patience.slowdown
+            && self.last_request.is_none_or(|last| now >= last + interval);
+        // One-way traffic causes a first request all the time, so only its repeats are urgent.
+        let priority =
+            if was_asked && !self.unresponsive { Priority::Waiting } else { Priority::Upkeep };
+        let send_request = is_due && may_send(priority);
         if send_request {
             self.last_request = Some(now);
+            self.back_off(waited);
+        } else if is_due && !self.unresponsive {
+            self.paused_after = Some(waited);
         }
-        let is_overdue = waited >= 2 * CHECK_INTERVAL + far / 2;
+        let is_overdue = was_asked && waited >= 2 * CHECK_INTERVAL * patience.slowdown + far / 2;
         LivenessCheck { is_waiting: true, send_request, changed, is_overdue }
+    }
+
+    fn interval(&self) -> Duration {
+        match &self.long_outage {
+            Some(outage) => outage.interval,
+            None if self.unresponsive => UNRESPONSIVE_INTERVAL,
+            None => CHECK_INTERVAL,
+        }
+    }
+
+    fn back_off(&mut self, waited: Duration) {
+        if waited >= BACK_OFF_AFTER {
+            let outage = self.long_outage.get_or_insert_with(|| LongOutage {
+                backoff: Backoff::new(2 * UNRESPONSIVE_INTERVAL, MAX_INTERVAL),
+                interval: UNRESPONSIVE_INTERVAL,
+            });
+            outage.interval = outage.backoff.advance_with_jitter();
+        }
     }
 }
 
@@ -167,6 +245,22 @@ mod tests {
             (0..10_000).step_by(100).find(changes)
         };
         assert_eq!([1, 100, 300, 60_000].map(unresponsive_at), [500, 700, 1_100, 2_500].map(Some));
+    }
+
+    #[test]
+    fn a_peer_gets_all_its_requests_however_long_the_budget_withholds_them() {
+        let start = Instant::now();
+        let patience =
+            Patience { is_late: false, round_trip: None, slowdown: 1, is_first_contact: false };
+        let mut peer = Liveness::default();
+        peer.sent();
+        for step in 0..=201 {
+            let check =
+                peer.check_within(start + CHECK_INTERVAL * step, patience, |_| step % 50 == 0);
+            assert_eq!(check.send_request, step > 0 && step % 50 == 0, "{step}");
+            assert_eq!(check.is_overdue, step > 50, "{step}");
+            assert_eq!(check.changed, step == 201, "{step}");
+        }
     }
 
     #[test]

@@ -23,6 +23,11 @@ impl Nat {
         }
     }
 
+    /// True if the peer sees another address.
+    pub(crate) fn is_found(&self) -> bool {
+        self.seen.is_some() && !self.is_own
+    }
+
     /// True if the peer sees this node's own address.
     pub(crate) fn is_ruled_out(&self) -> bool {
         self.is_own

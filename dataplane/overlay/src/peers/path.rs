@@ -1,7 +1,7 @@
 //! Probes the path to a peer: round trip, loss, path MTU, and the offset of the peer's clock. The
 //! input is the time and the replies, the output is the requests. No sockets.
 //!
-//! A path is probed when a session begins, on request, and every ten minutes while there is
+//! A path is probed when it is first needed, on request, and every ten minutes while there is
 //! traffic. Routers' ICMP errors are not trusted (RFC 8899): a size is used only after a probe of
 //! that size was answered. Every half minute with traffic one more probe of that size shows whether
 //! the path still carries it.
@@ -21,14 +21,14 @@ const TIMEOUT_TICKS: u16 = PROBE_TICKS + 4;
 const TRIES_PER_SIZE: u16 = 4;
 const SIZES_PER_TRY: u16 = 8;
 /// Smaller sizes are not searched: every host accepts such packets (RFC 791, 3.1).
-const MIN_MTU: u16 = 576;
+pub(crate) const MIN_MTU: u16 = 576;
 /// Precision of the path MTU, bytes.
 const MTU_STEP: u16 = 16;
 /// RFC 8899, 5.1.1: PMTU_RAISE_TIMER.
 const INTERVAL: Duration = Duration::from_secs(600);
-/// The interval after a measurement without any reply. It applies without traffic, too, until there
-/// is a reply or the session ends.
+/// The interval after a measurement that found no MTU, and how often it doubles while that lasts.
 const INTERVAL_NO_REPLY: Duration = Duration::from_secs(5);
+const MAX_DOUBLINGS: u32 = 3;
 /// The interval after a measurement with so much loss that unanswered long probes do not prove a
 /// smaller path MTU.
 const INTERVAL_HIGH_LOSS: Duration = Duration::from_secs(30);
@@ -66,6 +66,23 @@ impl PathReport {
     }
 }
 
+/// How many short probes a measurement sends. Each depth finds the round trip and the path MTU.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Depth {
+    /// One, and two more without a reply. This shows only total loss.
+    Brief,
+    /// Ten.
+    Coarse,
+    /// Thirty.
+    Full,
+}
+
+impl Depth {
+    fn probes_per_tick(self) -> u16 {
+        if self == Depth::Brief { 1 } else { PROBES_PER_TICK }
+    }
+}
+
 /// Probes one path.
 #[derive(Debug)]
 pub(crate) struct PathProber {
@@ -75,7 +92,13 @@ pub(crate) struct PathProber {
     measurement: Option<Box<Measurement>>,
     /// Whether another measurement was requested during this one. The first probes of this one were
     /// sent before the request, so a new measurement follows.
-    repeat: bool,
+    repeat: Option<Depth>,
+    /// The last measurement, whose late replies still count until the next one starts.
+    finished: Option<Box<Measurement>>,
+    /// Whether such a reply has arrived since the last tick.
+    has_late_reply: bool,
+    /// Measurements in a row that found no MTU.
+    failures: u32,
     /// Number of the measurement. It identifies late replies to an earlier measurement, which do
     /// not count.
     serial: u16,
@@ -87,6 +110,7 @@ pub(crate) struct PathProber {
 
 #[derive(Debug)]
 struct Measurement {
+    depth: Depth,
     started: Instant,
     ticks: u16,
     /// When the short probes of each tick left.
@@ -120,7 +144,10 @@ impl PathProber {
             device_mtu,
             report: PathReport::default(),
             measurement: None,
-            repeat: false,
+            repeat: None,
+            finished: None,
+            has_late_reply: false,
+            failures: 0,
             serial: 0,
             last_start: None,
             last_check: None,
@@ -137,7 +164,7 @@ impl PathProber {
     }
 
     pub(crate) fn is_busy(&self) -> bool {
-        self.measurement.is_some() || self.unanswered_checks > 0
+        self.measurement.is_some() || self.unanswered_checks > 0 || self.has_late_reply
     }
 
     /// Notes that the path has changed: the next tick starts a measurement.
@@ -145,16 +172,29 @@ impl PathProber {
         self.last_start = None;
     }
 
-    /// Starts a measurement: now, or after the one in progress.
+    /// The peer responds again, so a failed measurement is repeated soon.
+    pub(crate) fn handle_recovery(&mut self) {
+        self.failures = self.failures.min(1);
+    }
+
+    /// Starts a full measurement.
     pub(crate) fn start(&mut self, now: Instant) {
-        self.repeat = self.measurement.is_some();
-        if self.repeat {
+        self.start_with(Depth::Full, now);
+    }
+
+    /// Starts a measurement: now, or after the one in progress.
+    pub(crate) fn start_with(&mut self, depth: Depth, now: Instant) {
+        if self.measurement.as_ref().is_some_and(|measurement| measurement.ticks > 0) {
+            self.repeat = self.repeat.max(Some(depth));
             return;
         }
+        self.finished = None;
+        self.has_late_reply = false;
         self.last_start = Some(now);
         self.unanswered_checks = 0;
         self.serial = self.serial.wrapping_add(1);
         self.measurement = Some(Box::new(Measurement {
+            depth,
             started: now,
             ticks: 0,
             sent: Vec::new(),
@@ -169,21 +209,56 @@ impl PathProber {
         }));
     }
 
-    /// Call it every 250 ms. `used`: there was traffic since the last call. Returns the probes to
-    /// be sent and, if a measurement has ended, when it started: its result is in the report.
+    /// When a measurement without any reply is repeated, even without traffic.
+    pub(crate) fn retry_at(&self) -> Option<Instant> {
+        let has_failed = self.report.loss == Some(1.0);
+        has_failed.then_some(self.last_start? + self.interval())
+    }
+
+    fn interval(&self) -> Duration {
+        match self.report.loss {
+            _ if self.failures > 0 => {
+                INTERVAL_NO_REPLY * (1 << (self.failures - 1).min(MAX_DOUBLINGS))
+            }
+            Some(HIGH_LOSS..) => INTERVAL_HIGH_LOSS,
+            _ => INTERVAL,
+        }
+    }
+
+    /// Starts a measurement unless the last one is recent and deep enough. `used`: there was
+    /// traffic since the last tick.
+    pub(crate) fn start_if_due(&mut self, depth: Depth, used: bool, now: Instant) {
+        if self.measurement.is_some() || self.has_late_reply {
+            return;
+        }
+        let is_shallow = self.finished.as_ref().is_some_and(|last| last.depth < depth);
+        let is_due = self
+            .last_start
+            .is_none_or(|last| used && (is_shallow || now >= last + self.interval()));
+        if is_due || self.retry_at().is_some_and(|retry| now >= retry) {
+            self.start_with(depth, now);
+        }
+    }
+
+    /// Starts a full measurement if one is due, and [advances](Self::advance).
     pub(crate) fn tick(
         &mut self,
         used: bool,
         now: Instant,
     ) -> (Vec<ProbeRequest>, Option<Instant>) {
-        let (interval, only_used) = match self.report.loss {
-            Some(1.0..) => (INTERVAL_NO_REPLY, false),
-            Some(HIGH_LOSS..) => (INTERVAL_HIGH_LOSS, true),
-            _ => (INTERVAL, true),
-        };
-        let is_old = |last| now.saturating_duration_since(last) >= interval;
-        if self.last_start.is_none_or(|last| is_old(last) && (used || !only_used)) {
-            self.start(now);
+        self.start_if_due(Depth::Full, used, now);
+        self.advance(used, now)
+    }
+
+    /// Call it every 250 ms, or less often to stretch the timeouts. Returns the probes to be sent
+    /// and, if the report has a new result, when its measurement started.
+    pub(crate) fn advance(
+        &mut self,
+        used: bool,
+        now: Instant,
+    ) -> (Vec<ProbeRequest>, Option<Instant>) {
+        if std::mem::take(&mut self.has_late_reply) {
+            return (Vec::new(), self.evaluate());
         }
         let Some(measurement) = &mut self.measurement else {
             return (self.check_mtu(used, now).into_iter().collect(), None);
@@ -191,27 +266,50 @@ impl PathProber {
         let mut requests = Vec::new();
         let number = |low: u16| u32::from(self.serial) << 16 | u32::from(low);
         measurement.ticks += 1;
-        if measurement.ticks <= PROBE_TICKS {
-            let first = (measurement.ticks - 1) * PROBES_PER_TICK;
+        if measurement.needs_short_probes() {
+            let count = measurement.depth.probes_per_tick();
+            let first = measurement.sent.len() as u16 * count;
             let short = |at| ProbeRequest { number: number(at), length: MIN_LENGTH };
-            requests.extend((first..first + PROBES_PER_TICK).map(short));
+            requests.extend((first..first + count).map(short));
             measurement.sent.push(now);
         }
         let sizes = measurement.next_sizes(self.device_mtu);
-        let is_done = sizes.is_empty() && measurement.ticks >= TIMEOUT_TICKS;
+        let ends_early = measurement.depth == Depth::Brief && measurement.answered != 0;
+        let is_done = sizes.is_empty() && (ends_early || measurement.ticks >= TIMEOUT_TICKS);
         let long = |size: u16| ProbeRequest { number: number(size), length: size.into() };
         requests.extend(sizes.into_iter().map(long));
-        let started = is_done.then_some(measurement.started);
-        if is_done {
-            let (before, found) = (self.report.mtu, measurement.report());
-            let is_unsure = found.loss.is_some_and(|loss| loss >= HIGH_LOSS) && found.mtu < before;
-            self.report = PathReport { mtu: if is_unsure { before } else { found.mtu }, ..found };
-            self.measurement = None;
+        if !is_done {
+            return (requests, None);
         }
-        if is_done && self.repeat {
-            self.start(now);
+        self.finished = self.measurement.take();
+        self.failures += 1;
+        let started = self.evaluate();
+        if let Some(depth) = self.repeat.take() {
+            self.start_with(depth, now);
         }
         (requests, started)
+    }
+
+    /// Reports the finished measurement, and returns when it started.
+    fn evaluate(&mut self) -> Option<Instant> {
+        let measurement = self.finished.as_ref()?;
+        let mut found = measurement.report();
+        if found.mtu.is_some() && found.round_trip.is_some() {
+            self.failures = 0;
+        }
+        let has_searched = measurement.smallest_lost <= self.device_mtu;
+        let is_lossy = found.loss.is_some_and(|loss| loss >= HIGH_LOSS);
+        if is_lossy || !has_searched {
+            found.mtu = found.mtu.max(self.report.mtu);
+        }
+        // Three probes give no rate. A rate without an MTU would claim that long packets are lost.
+        let is_vague =
+            is_lossy && measurement.depth == Depth::Brief || found.mtu.is_none() && !has_searched;
+        if is_vague && found.round_trip.is_some() {
+            found.loss = None;
+        }
+        self.report = found;
+        Some(measurement.started)
     }
 
     /// Returns a probe of the known path MTU if one is due. Starts a measurement when several were
@@ -219,7 +317,7 @@ impl PathProber {
     fn check_mtu(&mut self, used: bool, now: Instant) -> Option<ProbeRequest> {
         let mtu = self.report.mtu?;
         if self.unanswered_checks == TRIES_PER_SIZE {
-            self.start(now);
+            self.start_with(self.finished.as_ref()?.depth, now);
             return None;
         }
         let last = self.last_check.max(self.last_start);
@@ -237,26 +335,61 @@ impl PathProber {
     /// The peer has answered the request with this number. `clock`: the peer's, as time since 1970.
     pub(crate) fn handle_reply(&mut self, number: u32, clock: Option<Duration>, now: Instant) {
         let (serial, low) = ((number >> 16) as u16, number as u16);
-        match &mut self.measurement {
-            Some(measurement) if serial == self.serial && low >= MIN_MTU => {
-                measurement.handle_long_reply(low, self.device_mtu);
-            }
-            Some(measurement) if serial == self.serial => {
-                measurement.handle_short_reply(low, clock, now);
-            }
-            None if serial == self.serial && Some(low) == self.report.mtu => {
-                self.unanswered_checks = 0;
-            }
-            _ => {}
+        if serial != self.serial {
+            return;
         }
+        let is_finished = self.measurement.is_none();
+        if is_finished && Some(low) == self.report.mtu {
+            self.unanswered_checks = 0;
+        }
+        let Some(measurement) = self.measurement.as_mut().or(self.finished.as_mut()) else {
+            return;
+        };
+        let before = measurement.report();
+        if low >= MIN_MTU {
+            measurement.handle_long_reply(low, self.device_mtu);
+        } else {
+            measurement.handle_short_reply(low, clock, now);
+        }
+        self.has_late_reply |= is_finished && measurement.report() != before;
+    }
+
+    /// When the short probe with this number left.
+    pub(crate) fn sent_at(&self, number: u32) -> Option<Instant> {
+        if (number >> 16) as u16 != self.serial {
+            return None;
+        }
+        self.measurement.as_ref().or(self.finished.as_ref())?.sent_at(number as u16)
     }
 }
 
 impl Measurement {
+    fn needs_short_probes(&self) -> bool {
+        match self.depth {
+            Depth::Brief => self.answered == 0 && self.is_retry_tick(),
+            Depth::Coarse => self.ticks == 1,
+            Depth::Full => self.ticks <= PROBE_TICKS,
+        }
+    }
+
+    /// Probes without any reply are repeated after pauses that double.
+    fn is_retry_tick(&self) -> bool {
+        self.ticks.is_power_of_two() && self.ticks < TIMEOUT_TICKS
+    }
+
+    fn sent_at(&self, position: u16) -> Option<Instant> {
+        self.sent.get(usize::from(position / self.depth.probes_per_tick())).copied()
+    }
+
     /// The sizes to be tried now. Empty when the path MTU is found, or when no probe is answered.
     fn next_sizes(&mut self, device_mtu: u16) -> Vec<u16> {
         if self.largest_answered >= device_mtu {
             return Vec::new();
+        }
+        if self.largest_answered == 0 && self.answered == 0 {
+            // Silence says nothing about sizes, and a search would only add to a busy peer's load.
+            self.tries = 1;
+            return if self.is_retry_tick() { vec![device_mtu] } else { Vec::new() };
         }
         if self.tries == TRIES_PER_SIZE {
             let mut sizes = self.sizes(device_mtu).into_iter();
@@ -264,10 +397,8 @@ impl Measurement {
             self.smallest_lost = self.smallest_lost.min(failed.unwrap_or(device_mtu));
             (self.lower_bound, self.tries) = (self.largest_answered.max(MIN_MTU), 0);
         }
-        let no_reply =
-            self.ticks >= TIMEOUT_TICKS && self.largest_answered == 0 && self.answered == 0;
         let is_found = self.tries == 0 && self.smallest_lost - self.lower_bound <= MTU_STEP;
-        if no_reply || is_found {
+        if is_found {
             return Vec::new();
         }
         self.tries += 1;
@@ -293,11 +424,11 @@ impl Measurement {
     }
 
     fn handle_short_reply(&mut self, position: u16, clock: Option<Duration>, now: Instant) {
-        let Some(sent) = self.sent.get(usize::from(position / PROBES_PER_TICK)) else { return };
+        let Some(sent) = self.sent_at(position) else { return };
         if self.answered & 1 << position != 0 {
             return;
         }
-        let round_trip = now.saturating_duration_since(*sent);
+        let round_trip = now.saturating_duration_since(sent);
         self.answered |= 1 << position;
         self.total_round_trip += round_trip;
         self.min_round_trip = self.min_round_trip.min(round_trip);
@@ -314,10 +445,11 @@ impl Measurement {
 
     fn report(&self) -> PathReport {
         let replies = self.answered.count_ones();
+        let probes = self.sent.len().max(1) as u16 * self.depth.probes_per_tick();
         PathReport {
             round_trip: (replies > 0).then(|| self.total_round_trip / replies.max(1)),
             min_round_trip: (replies > 0).then_some(self.min_round_trip),
-            loss: Some(1.0 - f64::from(replies) / f64::from(PROBES_PER_TICK * PROBE_TICKS)),
+            loss: Some(1.0 - f64::from(replies) / f64::from(probes)),
             mtu: (self.largest_answered > 0).then_some(self.largest_answered),
             clock_ahead: self.clock_ahead,
         }

@@ -4,11 +4,11 @@ use crate::{
     LaneState,
     detours::is_placeholder,
     drops::add,
-    peers::{echo::OverlayAddresses, path::PathReport},
+    peers::{echo::OverlayAddresses, health::OVERLOADED, path::PathReport},
 };
 use ipnetwork::IpNetwork;
 use parking_lot::Mutex;
-use shoal_paths::{PathOptions, PathStatus};
+use shoal_paths::{Budget, PathOptions, PathStatus};
 use shoal_wireguard::{Cipher, REJECT_AFTER_TIME};
 use std::{
     collections::BTreeMap,
@@ -27,8 +27,8 @@ pub struct Peer {
     pub endpoint: Option<SocketAddr>,
     /// Overlay addresses that belong to the peer. Host bits are ignored.
     pub allowed_ips: Vec<IpNetwork>,
-    /// Seconds without a message to the peer after which it gets a keepalive. This ends when the
-    /// peer reports that no NAT device is on the path. Zero means no keepalives.
+    /// Seconds without a message to the peer after which it gets a keepalive, if its path has to
+    /// stay open through a NAT device or a firewall. Zero means no keepalives.
     pub keepalive: Option<u16>,
     /// Overlay addresses of this node and the peer, for echo requests. Without them the peer is
     /// never unresponsive and its path is not probed.
@@ -99,6 +99,16 @@ pub struct OwnTraffic {
     pub deferred: u64,
     /// Whether the node has slowed down, because many replies or its own timers were late.
     pub is_overloaded: bool,
+}
+
+impl OwnTraffic {
+    pub(crate) fn of(budget: &Budget) -> OwnTraffic {
+        OwnTraffic {
+            sent: budget.sent(),
+            deferred: budget.deferred(),
+            is_overloaded: budget.slowdown() >= OVERLOADED,
+        }
+    }
 }
 
 /// The state of one peer at one worker. The worker writes it, the engine reads it.
@@ -190,6 +200,18 @@ impl PeerRecord {
 
     pub(crate) fn is_unresponsive(&self) -> bool {
         self.unresponsive.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_unanswered(&self, unanswered: bool) {
+        self.unanswered.store(unanswered, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_unanswered(&self) -> bool {
+        self.unanswered.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_pending(&self, pending: bool) {
+        self.pending.store(pending, Ordering::Relaxed);
     }
 
     pub(crate) fn set_endpoint(&self, endpoint: SocketAddr) {

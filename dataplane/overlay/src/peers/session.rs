@@ -1,6 +1,9 @@
 //! The state of one peer at one worker: the tunnel, the address, and whether the peer responds.
 
+mod demand;
 pub(crate) mod endpoint;
+mod handshake;
+mod measuring;
 mod timers;
 mod waiver;
 
@@ -15,16 +18,19 @@ use crate::{
     peers::{
         announcement::WorkerAnnouncement,
         echo::{ICMP, OverlayAddresses, REQUEST},
-        liveness::{Liveness, LivenessCheck},
+        health::ReplyTimes,
+        liveness::Liveness,
         nat::Nat,
         path::PathProber,
         peer::PeerRecord,
         probe::{self, Probe},
         routes::source,
+        schedule::Slot,
     },
     worker::batch::Batch,
 };
-use shoal_wireguard::{Cipher, INITIATION_LEN, OVERHEAD, Refused, Sending, Tunnel};
+use shoal_paths::{Budget, Priority};
+use shoal_wireguard::{Cipher, OVERHEAD, Refused, Sending, Tunnel};
 use std::{
     net::{IpAddr, SocketAddr},
     sync::Arc,
@@ -33,11 +39,12 @@ use std::{
 
 /// Bytes in front of the encrypted part of a message.
 pub(crate) const HEADER: usize = 16;
-/// Maximum number of requests for a peer's workers' keys. One is sent per tick until the peer
-/// answers.
+/// Maximum number of requests for a peer's workers' keys. The pause between them doubles.
 const MAX_ANNOUNCEMENTS: u8 = 8;
 /// After this time without a packet, flows can move to another worker and keep their order.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Silence after which a session is not trusted with a packet. Many routers forget a flow after 30 s.
+const STALE_AFTER: Duration = Duration::from_secs(25);
 
 /// Properties of this node that sessions need.
 pub(crate) struct LocalNode {
@@ -45,6 +52,8 @@ pub(crate) struct LocalNode {
     pub(crate) worker_keys: Arc<[[u8; 32]]>,
     /// Returns this node's source address of datagrams to an address.
     pub(crate) source_to: fn(SocketAddr) -> Option<IpAddr>,
+    /// Shared by all threads.
+    pub(crate) budget: Arc<Budget>,
 }
 
 /// Whether a packet from a peer was for the engine itself.
@@ -71,6 +80,18 @@ pub(crate) enum Received {
 pub(crate) struct PeerSession {
     tunnel: Tunnel,
     record: Arc<PeerRecord>,
+    budget: Arc<Budget>,
+    pub(super) slot: Slot,
+    pub(super) replies: ReplyTimes,
+    demand: demand::Demand,
+    handshakes: handshake::Handshakes,
+    visit: Option<measuring::Visit>,
+    cipher: Cipher,
+    /// When the peer last responded in a session.
+    last_heard: Option<Instant>,
+    last_probes: Option<Instant>,
+    /// Whether the keepalive that acknowledges the peer's packets waits for the budget.
+    owes_keepalive: bool,
     endpoint: Option<SocketAddr>,
     /// This node's address at which the peer's last message arrived.
     arrived_at: Option<IpAddr>,
@@ -90,6 +111,9 @@ pub(crate) struct PeerSession {
     addresses: Option<OverlayAddresses>,
     /// Number of requests for the peer's workers' keys that are still to be sent.
     announcements_left: u8,
+    next_announcement: Option<Instant>,
+    /// Whether the peer has ever announced its workers. They must learn this node's after a restart.
+    has_announced: bool,
     /// Whether a packet from the kernel was sent in this session. Only then the peer's workers'
     /// keys are requested. A session in which anything was sent is followed by another one. So the
     /// engine's own requests would cause endless handshakes with idle peers.
@@ -98,8 +122,6 @@ pub(crate) struct PeerSession {
     path: Option<PathProber>,
     nat: Nat,
     path_state: endpoint::PathState,
-    /// Whether a packet from the kernel was sent since the last tick.
-    used_since_tick: bool,
     /// Whether a [waiver] was sent since the last tick.
     waived_since_tick: bool,
     /// The state of the peer at the first worker. Only the other workers have it, since they send
@@ -108,10 +130,20 @@ pub(crate) struct PeerSession {
 }
 
 impl PeerSession {
-    pub(crate) fn new(tunnel: Tunnel, record: Arc<PeerRecord>) -> PeerSession {
+    pub(crate) fn new(tunnel: Tunnel, record: Arc<PeerRecord>, budget: Arc<Budget>) -> PeerSession {
         PeerSession {
             tunnel,
             record,
+            budget,
+            slot: Slot::default(),
+            replies: ReplyTimes::default(),
+            demand: demand::Demand::default(),
+            handshakes: handshake::Handshakes::default(),
+            visit: None,
+            cipher: Cipher::default(),
+            last_heard: None,
+            last_probes: None,
+            owes_keepalive: false,
             endpoint: None,
             arrived_at: None,
             source: None,
@@ -123,11 +155,12 @@ impl PeerSession {
             liveness: Liveness::default(),
             addresses: None,
             announcements_left: 0,
+            next_announcement: None,
+            has_announced: false,
             carried_packets: false,
             path: None,
             nat: Nat::default(),
             path_state: endpoint::PathState::default(),
-            used_since_tick: false,
             waived_since_tick: false,
             first_worker: None,
         }
@@ -147,6 +180,7 @@ impl PeerSession {
     pub(crate) fn set_overlay_addresses(&mut self, addresses: Option<OverlayAddresses>) {
         if self.addresses != addresses {
             self.addresses = addresses;
+            self.end_visit();
             self.request_announcement();
         }
     }
@@ -158,6 +192,7 @@ impl PeerSession {
 
     /// Sets the cipher of the next session that this node begins.
     pub(crate) fn set_cipher(&mut self, cipher: Cipher) {
+        self.cipher = cipher;
         self.tunnel.set_cipher(cipher);
     }
 
@@ -165,20 +200,14 @@ impl PeerSession {
     fn request_announcement(&mut self) {
         let is_wanted = self.first_worker.is_none() && self.addresses.is_some();
         self.announcements_left = if is_wanted { MAX_ANNOUNCEMENTS } else { 0 };
+        self.next_announcement = None;
     }
 
     /// Switches path probing on, for packets up to the device's MTU.
     pub(crate) fn set_device_mtu(&mut self, mtu: u16) {
         if self.path.as_ref().is_none_or(|path| path.device_mtu() != mtu) {
             self.path = Some(PathProber::new(mtu));
-        }
-    }
-
-    /// Starts a measurement of the path. Begins a handshake where there is no session.
-    pub(crate) fn probe_path(&mut self, out: &mut Batch, now: Instant) {
-        self.path.iter_mut().for_each(|path| path.start(now));
-        if let Some(to) = self.endpoint.filter(|_| !self.is_up(now)) {
-            self.send_keepalive(to, out, now);
+            self.end_visit();
         }
     }
 
@@ -202,6 +231,16 @@ impl PeerSession {
         }
     }
 
+    /// Call it before a packet is sent. After a long silence the peer may have restarted, or its
+    /// router may have closed. The packet then waits for a handshake instead of getting lost.
+    pub(crate) fn retire_if_stale(&mut self, now: Instant) {
+        if !self.demand.is_among_few
+            && self.last_heard.is_some_and(|last| now >= last + STALE_AFTER)
+        {
+            self.tunnel.retire_before(now);
+        }
+    }
+
     /// Whether packets can be sent now, and the peer responds.
     pub(crate) fn is_ready(&self, now: Instant) -> bool {
         self.is_up(now) && !self.liveness.is_unresponsive()
@@ -209,28 +248,6 @@ impl PeerSession {
 
     pub(crate) fn is_up(&self, now: Instant) -> bool {
         self.tunnel.age(now).is_some()
-    }
-
-    /// Begins a handshake if there is no session.
-    pub(crate) fn prepare(&mut self, out: &mut Batch, now: Instant) {
-        if let Some(to) = self.endpoint.filter(|_| !self.is_up(now)) {
-            self.initiate(false, to, out, now);
-        }
-    }
-
-    /// Begins a handshake in any case.
-    pub(crate) fn renew(&mut self, out: &mut Batch, now: Instant) {
-        if let Some(to) = self.endpoint {
-            self.initiate(true, to, out, now);
-        }
-    }
-
-    /// Begins a handshake. While one is in progress, it is replaced only if `restart` is set.
-    fn initiate(&mut self, restart: bool, to: SocketAddr, out: &mut Batch, now: Instant) {
-        let room = out.room(INITIATION_LEN).first_chunk_mut().expect("it has that length");
-        if self.tunnel.initiate(restart, room, now) {
-            self.send(INITIATION_LEN, to, out);
-        }
     }
 
     /// Starts to check whether the peer responds, because another worker waits for its response.
@@ -282,7 +299,8 @@ impl PeerSession {
         now: Instant,
     ) {
         self.liveness.sent();
-        (self.used_since_tick, self.carried_packets) = (true, true);
+        self.demand.handle_packet(packet.len(), now);
+        self.carried_packets = true;
         self.send_padded(packet, padded_length(packet.len(), mtu), out, drops, now);
     }
 
@@ -298,7 +316,10 @@ impl PeerSession {
         let Some(addresses) = self.addresses.filter(|_| self.is_up(now)) else { return };
         if lane::message::kind_of(packet, addresses.peer) == Some(REQUEST) {
             self.liveness.sent();
-            self.used_since_tick = true;
+            // A check opens lanes too, and is no reason for more effort.
+            if self.demand.has_traffic(now) {
+                self.handle_unseen_traffic(now);
+            }
         }
         self.send_own_packet(packet, out, drops, now);
     }
@@ -323,7 +344,7 @@ impl PeerSession {
             if !self.tunnel.enqueue(packet, length) {
                 drops.count(DropReason::QueueFull, 1);
             }
-            self.initiate(false, to, out, now);
+            self.ensure_handshake(Priority::Waiting, out, now);
         }
     }
 
@@ -388,12 +409,18 @@ impl PeerSession {
         };
         if !self.addresses.is_some_and(is_request) {
             self.liveness.received();
+            self.last_heard = Some(now);
         }
         if let Received::Packet(len, ..) = received {
-            self.handle_waiver(index, text.split_at(len));
+            self.handle_echo_reply(index, text.split_at(len), now);
         }
         if accepted.is_confirmation {
-            self.record.handshake_completed(self.tunnel.session_cipher(), now);
+            self.handshake_completed(now);
+            if self.has_announced {
+                // The peer may have restarted.
+                self.request_announcement();
+                self.carried_packets = self.tunnel.is_busy();
+            }
             self.send_queued(self.reply_address(from), out, now);
         }
         Ok(received)
@@ -428,8 +455,13 @@ impl PeerSession {
             (Some(Probe::Reply(number, data)), Some(from)) => {
                 // The clock is read again, because `now` was read before the earlier packets of
                 // this batch were handled.
-                let now = Instant::now();
-                self.path.iter_mut().for_each(|path| path.handle_reply(number, data.clock, now));
+                let now = Instant::now().max(now);
+                if let Some(path) = &mut self.path {
+                    path.handle_reply(number, data.clock, now);
+                    if let Some(sent) = path.sent_at(number) {
+                        self.replies.handle_round_trip(now.saturating_duration_since(sent));
+                    }
+                }
                 let source = self.source;
                 data.seen_address.into_iter().for_each(|seen| {
                     self.nat.set_seen_address(seen, || source.or_else(|| (node.source_to)(from)));
@@ -448,41 +480,10 @@ impl PeerSession {
         self.announcements_left = 0;
         // The kernel of a peer with another implementation sends this node's own request back.
         if announcement.wants_reply || announcement.worker_keys[..] != node.worker_keys[..] {
+            self.has_announced = true;
             self.tunnel.set_peer_is_shoal();
         }
         Consumed::WorkerKeys(announcement.worker_keys)
-    }
-
-    /// Checks whether the peer responds. Call it every
-    /// [`CHECK_INTERVAL`](crate::peers::liveness::CHECK_INTERVAL) while a response is missing.
-    pub(crate) fn check_liveness(
-        &mut self,
-        out: &mut Batch,
-        drops: &Drops,
-        now: Instant,
-        late: bool,
-    ) -> LivenessCheck {
-        let (Some(addresses), Some(to)) = (self.addresses, self.endpoint) else {
-            return LivenessCheck::default();
-        };
-        let round_trip = self.path.as_ref().and_then(|path| path.report().round_trip);
-        let check = self.liveness.check(now, late, round_trip);
-        if check.changed {
-            self.record.set_unresponsive(self.liveness.is_unresponsive());
-            if self.liveness.is_unresponsive() {
-                // The peer may have restarted, and then has lost its sessions.
-                self.initiate(false, to, out, now);
-            }
-        }
-        match check.send_request {
-            false => {}
-            true if self.is_up(now) => {
-                self.send_own_packet(&addresses.request(), out, drops, now);
-            }
-            // Without a session the request would only be queued, so a handshake replaces it.
-            true => self.send_keepalive(to, out, now),
-        }
-        check
     }
 
     fn send(&mut self, len: usize, to: SocketAddr, out: &mut Batch) {

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 use shoal_maps::session_index;
-use shoal_paths::{Member, PeerConfig};
+use shoal_paths::{Budget, Member, PeerConfig};
 use shoal_wireguard::{Cipher, Identity, Initiation, Tunnel};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, hash_map::Entry},
@@ -52,8 +52,12 @@ pub(crate) enum WorkerMessage {
     OfLane(u32, Vec<u8>),
     /// Another worker waits for a response of a peer.
     ExpectResponse(u32),
-    /// Start a measurement of the path to every peer. For the first worker.
-    ProbePaths,
+    /// Another worker carries traffic of these peers.
+    Used(Vec<u32>),
+    /// Measure the paths to these peers. For the first worker.
+    ProbePaths(Vec<u32>),
+    /// Replace the session that the previous engine had with a peer.
+    TakeOver(u32),
     /// Input for the search for paths. For the first worker.
     Paths(PathMessage),
     /// Another engine replaces this one and is reached through the relay.
@@ -91,6 +95,7 @@ pub(crate) struct WorkerEnded;
 
 pub(crate) struct PeerSet {
     workers: Vec<WorkerHandle>,
+    budget: Arc<Budget>,
     routes: Arc<Routes>,
     pub(crate) lane_routes: Option<LaneRoutes>,
     /// By public key.
@@ -131,9 +136,11 @@ impl PeerSet {
         workers: Vec<WorkerHandle>,
         next_number: u32,
         inherited: Vec<PeerState>,
+        budget: Arc<Budget>,
     ) -> PeerSet {
         PeerSet {
             workers,
+            budget,
             routes: Arc::default(),
             lane_routes: None,
             peers: BTreeMap::new(),
@@ -259,10 +266,17 @@ impl PeerSet {
         for (key, PeerState { worker_keys, sessions, .. }) in std::mem::take(&mut self.inherited) {
             let Some(number) = self.peers.get(&key).map(|peer| peer.number) else { continue };
             self.set_worker_keys(number, worker_keys);
-            sessions.iter().for_each(|worker| self.create_session(number, *worker));
+            for worker in &sessions {
+                self.create_session(number, *worker);
+                if let Some(handle) = self.workers.get(*worker)
+                    && !handle.sender.send(WorkerMessage::TakeOver(number))
+                {
+                    return Err(WorkerEnded);
+                }
+            }
             self.expected_sessions.extend(sessions.into_iter().map(|worker| (key, worker)));
         }
-        if self.expected_sessions.is_empty() { Ok(()) } else { self.probe_paths() }
+        Ok(())
     }
 
     /// Whether all these sessions exist.
@@ -316,7 +330,8 @@ impl PeerSet {
         record: Arc<PeerRecord>,
     ) -> PeerSession {
         let own = self.workers[worker].identity.clone();
-        PeerSession::new(Tunnel::new(own, peer, session_index(number, worker as u8)), record)
+        let tunnel = Tunnel::new(own, peer, session_index(number, worker as u8));
+        PeerSession::new(tunnel, record, Arc::clone(&self.budget))
     }
 
     /// A peer has announced the keys of its workers beyond the first.
@@ -381,9 +396,13 @@ impl PeerSet {
         found.map(|(number, _)| *number)
     }
 
-    /// The numbers of all peers.
-    pub(crate) fn numbers(&self) -> Vec<u32> {
-        self.peers.values().map(|peer| peer.number).collect()
+    /// The public keys of all peers.
+    pub(crate) fn keys(&self) -> Vec<[u8; 32]> {
+        self.peers.keys().copied().collect()
+    }
+
+    pub(crate) fn has_few_peers(&self) -> bool {
+        self.peers.len() <= super::FEW_PEERS
     }
 
     /// None if the peer is gone, or has no overlay address for the lane's messages.
@@ -402,9 +421,14 @@ impl PeerSet {
         self.peers.iter().map(status).collect()
     }
 
-    /// Starts a measurement of the path to every peer.
-    pub(crate) fn probe_paths(&self) -> Result<(), WorkerEnded> {
-        match self.workers[0].sender.send(WorkerMessage::ProbePaths) {
+    /// Measures the paths to the peers with these keys. Other keys are ignored.
+    pub(crate) fn probe_paths(&self, keys: &[[u8; 32]]) -> Result<(), WorkerEnded> {
+        let mut numbers = Vec::new();
+        for peer in keys.iter().filter_map(|key| self.peers.get(key)) {
+            peer.records[0].set_pending(true);
+            numbers.push(peer.number);
+        }
+        match self.workers[0].sender.send(WorkerMessage::ProbePaths(numbers)) {
             true => Ok(()),
             false => Err(WorkerEnded),
         }

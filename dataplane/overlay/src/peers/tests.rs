@@ -1,6 +1,7 @@
 //! Two peer tables that exchange datagrams through memory.
 
 mod day;
+mod many;
 mod waiver;
 
 use super::*;
@@ -16,7 +17,7 @@ use crate::{
 use shoal_maps::session_index;
 use shoal_test_support::timing;
 use shoal_wireguard::{Identity, Tunnel};
-use std::{cell::Cell, time::Duration};
+use std::{cell::Cell, net::IpAddr, time::Duration};
 
 /// The MTU of the nodes' devices.
 const MTU: usize = 1_420;
@@ -51,7 +52,8 @@ struct Node {
 impl Node {
     fn new(address: &str) -> Node {
         let (identity, drops) = (PrivateKey::generate().identity(), Arc::new(Drops::default()));
-        let node = LocalNode { worker_keys: Arc::default(), source_to: own_address };
+        let budget = Arc::new(Budget::new(Instant::now()));
+        let node = LocalNode { worker_keys: Arc::default(), source_to: own_address, budget };
         Node {
             peers: PeerTable::new(*identity.public(), true, node, MTU as u16, drops.clone()),
             demux: HandshakeDemux::new(std::slice::from_ref(&identity), true, Instant::now()),
@@ -72,6 +74,7 @@ impl Node {
             PeerSession::new(
                 Tunnel::new(own, theirs, session_index(number, 0)),
                 self.record.clone(),
+                self.peers.node.budget.clone(),
             )
         };
         let mut routes = Routes::default();
@@ -293,7 +296,8 @@ fn during_a_handover_another_worker_begins_no_session_and_loses_no_packet() {
     a.peers.set_available(7, true);
     a.peers.set_hands_over(true, &mut a.out, now, |_| {});
     let tunnel = Tunnel::new(a.identity.clone(), *b.identity.public(), session_index(7, 1));
-    let session = PeerSession::new(tunnel, Arc::default()).of_other_worker(a.record.clone());
+    let session = PeerSession::new(tunnel, Arc::default(), a.peers.node.budget.clone())
+        .of_other_worker(a.record.clone());
     a.peers.add_session(7, session, &mut a.out, now);
     assert!(matches!(a.peers.route(&ping(0), &mut a.out, now), Ok(SendVia::FirstWorker)));
     assert!(a.datagrams().is_empty());
@@ -419,9 +423,7 @@ fn keepalives_are_sent_in_time_and_begin_a_session() {
     let start = Instant::now();
     let tick = |a: &mut Node, seconds| {
         let Node { peers, out, .. } = a;
-        for _ in 0..IDLE_TICKS {
-            peers.tick(out, &mut Batch::new(), start + Duration::from_secs(seconds), |_, _| {});
-        }
+        peers.tick(out, &mut Batch::new(), start + Duration::from_secs(seconds), |_, _| {});
     };
     tick(&mut a, 0);
     exchange(&mut a, &mut b);

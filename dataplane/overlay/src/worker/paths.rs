@@ -3,7 +3,7 @@
 use super::batch::Batch;
 use crate::{
     DropReason,
-    address::{OuterHeader, source_to},
+    address::OuterHeader,
     detours::{
         Carrier, Detour, Detours, placeholder,
         stream::{Dial, StreamRead, Streams},
@@ -12,11 +12,11 @@ use crate::{
 };
 use ring::rand::{SystemRandom, generate};
 use shoal_paths::{
-    Command, FRAME_HEADER, Finder, Link, LocalNode, Member, PairKey, Path, PeerConfig, Rejection,
-    Route, StreamId, Verdict,
+    Budget, Command, FRAME_HEADER, Finder, Link, LocalNode, Member, PairKey, Path, PeerConfig,
+    Rejection, Route, StreamId, Verdict,
 };
 use shoal_wireguard::Identity;
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Instant};
 
 pub(crate) enum PathMessage {
     /// This node's overlay address, and all peers for which paths are searched.
@@ -57,6 +57,8 @@ impl Paths {
         port: u16,
         detours: Detours,
         streams: Arc<Streams>,
+        budget: Arc<Budget>,
+        has_route: fn(SocketAddr) -> bool,
     ) -> Paths {
         let random = || {
             let bytes = generate(&SystemRandom::new()).expect("the kernel has random numbers");
@@ -64,11 +66,11 @@ impl Paths {
         };
         let node = LocalNode {
             port,
-            budget: Arc::new(shoal_paths::Budget::new(Instant::now())),
+            budget,
             run: random() as u64,
             secret: random(),
             key_with: Box::new(move |peer| identity.shared(peer).map(|key| PairKey::new(&key))),
-            has_route: |to| source_to(to).is_some(),
+            has_route,
         };
         let finder = Finder::new(node, Instant::now());
         Paths { finder, numbers: BTreeMap::new(), arrivals: BTreeMap::new(), detours, streams }
@@ -167,6 +169,8 @@ impl Paths {
         for event in events {
             match event {
                 PathEvent::Silence(member) => self.finder.handle_silence(member, now),
+                PathEvent::IdleSilence(member) => self.finder.handle_idle_silence(member, now),
+                PathEvent::Traffic(member) => self.finder.handle_traffic(member, now),
                 PathEvent::Source(member, from) if self.numbers.contains_key(&member) => {
                     self.arrivals.insert(member, from);
                     self.finder.handle_source(member, from.peer, now);

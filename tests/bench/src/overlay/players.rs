@@ -49,7 +49,7 @@ enum Received {
     Other,
 }
 
-/// Answers the engine's own handshakes and prints a line. Then makes handshakes for the given
+/// Connects all peers to the engine and prints a line. Then makes handshakes for the given
 /// number of seconds and prints their number. After that it only answers, until it is killed.
 pub(crate) fn play(engine: &str, endpoint: SocketAddr, seconds: u64) -> anyhow::Result<()> {
     let engine = decode_public_key(engine)?;
@@ -67,10 +67,8 @@ pub(crate) fn play(engine: &str, endpoint: SocketAddr, seconds: u64) -> anyhow::
     let mut players = Players { engine: endpoint, sockets, all };
     let is_apart = |player: &Player| player.tunnel.age(Instant::now()).is_none();
     while let Some(number) = players.all.iter().position(is_apart) {
-        if players.receive().is_none() {
-            // Some of a thousand simultaneous messages are lost.
-            players.begin(number);
-        }
+        players.begin(number);
+        while players.receive() == Some(Received::Other) {}
     }
     println!("all are there");
     let (start, mut next, mut done) = (Instant::now(), 0, 0_u64);

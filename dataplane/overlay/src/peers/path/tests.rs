@@ -164,3 +164,20 @@ fn a_path_without_replies_is_measured_again_soon_and_keeps_its_mtu() {
     let soon = Instant::now() + INTERVAL_NO_REPLY + TICK * 8;
     assert_ne!(path.tick(false, soon).0, [], "this needs no traffic");
 }
+
+#[test]
+fn replies_after_the_timeout_count_and_cause_neither_a_search_nor_a_repeat() {
+    let mut path = PathProber::new(1_420);
+    let start = Instant::now();
+    let requests: Vec<_> =
+        (0..10).flat_map(|tick| path.tick(true, start + TICK * tick).0).collect();
+    assert_eq!(requests.len(), 33);
+    assert_eq!(path.report().loss, Some(1.0));
+    for request in requests {
+        path.handle_reply(request.number, None, start + TICK * 12);
+    }
+    assert_eq!(path.tick(true, start + TICK * 13).1, Some(start));
+    assert_eq!(path.report().loss, Some(0.0));
+    assert_eq!(path.report().mtu, Some(1_420));
+    assert_eq!(path.tick(true, start + 2 * INTERVAL_NO_REPLY).0, []);
+}

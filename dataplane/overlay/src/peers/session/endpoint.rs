@@ -4,13 +4,17 @@
 use super::PeerSession;
 use crate::{address::OuterHeader, detours::is_placeholder, drops::Drops, worker::batch::Batch};
 use shoal_paths::{Member, PathStatus};
-use std::{mem, net::SocketAddr, time::Instant};
+use std::{net::SocketAddr, time::Instant};
 
 /// What the finder needs to know about the first worker's sessions.
 #[derive(Clone, Copy)]
 pub(crate) enum PathEvent {
     /// A response is overdue.
     Silence(Member),
+    /// The same, but nothing depends on the peer.
+    IdleSilence(Member),
+    /// The chosen path is in use.
+    Traffic(Member),
     /// An authentic message has come from a new address.
     Source(Member, OuterHeader),
 }
@@ -23,8 +27,8 @@ pub(super) struct PathState {
     pub(super) is_anchor: bool,
     last_source: Option<SocketAddr>,
     unreported_source: Option<OuterHeader>,
-    /// Whether a handshake was in progress at the last tick.
-    was_busy: bool,
+    /// Whether an anchor sees this node at a translated address.
+    pub(super) is_behind_nat: bool,
     /// The version of the first worker's endpoint that another worker has copied.
     version: Option<u64>,
 }
@@ -53,6 +57,15 @@ impl PeerSession {
         self.path_state.is_anchor = is_anchor;
     }
 
+    pub(crate) fn set_behind_nat(&mut self, is_behind_nat: bool) {
+        self.path_state.is_behind_nat = is_behind_nat;
+    }
+
+    /// Whether the peer is an anchor that sees this node at a translated address.
+    pub(crate) fn witnesses_nat(&self) -> bool {
+        self.path_state.is_anchor && self.nat.is_found()
+    }
+
     /// Whether datagrams go through a relay or over TLS.
     pub(crate) fn has_detour(&self) -> bool {
         self.endpoint.is_some_and(is_placeholder)
@@ -60,9 +73,14 @@ impl PeerSession {
 
     /// Repeats what may have been lost while there was no path.
     pub(crate) fn retry(&mut self, out: &mut Batch, drops: &Drops, now: Instant) {
-        if self.tunnel.is_busy() || !self.is_up(now) {
-            self.renew(out, now);
-        } else if let Some(addresses) = self.addresses {
+        let is_awaited = self.is_needed(now) || self.liveness.is_waiting() || self.has_failed();
+        if self.tunnel.is_busy() || is_awaited && !self.is_up(now) {
+            self.request_handshake(self.handshake_priority(now), out, now);
+        } else if let Some(addresses) = self.addresses
+            && is_awaited
+            && self.spend(self.priority(now), now)
+        {
+            self.replies.handle_echo_request(now);
             self.send_own_packet(&addresses.request(), out, drops, now);
         }
     }
@@ -83,15 +101,14 @@ impl PeerSession {
         Some(PathEvent::Source(Member(self.addresses?.peer), from))
     }
 
-    pub(crate) fn silence(&self) -> Option<PathEvent> {
+    pub(crate) fn silence(&self, now: Instant) -> Option<PathEvent> {
         let addresses = self.addresses.filter(|_| self.first_worker.is_none())?;
-        Some(PathEvent::Silence(Member(addresses.peer)))
+        let event = if self.is_needed(now) { PathEvent::Silence } else { PathEvent::IdleSilence };
+        Some(event(Member(addresses.peer)))
     }
 
-    /// Whether a handshake has lasted since the last call. Call it after each tick.
-    pub(crate) fn is_handshake_overdue(&mut self) -> bool {
-        let is_busy = self.tunnel.is_busy();
-        mem::replace(&mut self.path_state.was_busy, is_busy) && is_busy
+    pub(crate) fn traffic(&self) -> Option<PathEvent> {
+        Some(PathEvent::Traffic(Member(self.addresses?.peer)))
     }
 
     pub(super) fn authentic(&mut self, from: OuterHeader, bytes: usize) {

@@ -1,73 +1,22 @@
-//! Handshakes, timers, keepalives and path probes of a session.
+//! The timers of a session: what a tick sends, and when the next tick is needed.
 
-use super::{LocalNode, PeerSession, reason};
+use super::{LocalNode, PeerSession, demand::REPORT_INTERVAL};
 use crate::{
-    address::OuterHeader,
     drops::{DropReason, Drops},
-    peers::{announcement::WorkerAnnouncement, path::PathProber, probe},
-    worker::batch::Batch,
+    peers::{
+        announcement::WorkerAnnouncement,
+        liveness::{LivenessCheck, Patience},
+        path::PathProber,
+    },
+    worker::{TICK, batch::Batch},
 };
-use shoal_wireguard::{COOKIE_LEN, Due, INITIATION_LEN, Initiation, RESPONSE_LEN};
+use shoal_paths::Priority;
+use shoal_wireguard::{Cipher, Due};
 use std::{net::SocketAddr, time::Instant};
 
 impl PeerSession {
-    /// Answers a handshake that the peer has begun.
-    pub(crate) fn handle_initiation(
-        &mut self,
-        from: OuterHeader,
-        initiation: Initiation,
-        out: &mut Batch,
-        now: Instant,
-    ) -> Result<(), DropReason> {
-        let room = out.room(RESPONSE_LEN).first_chunk_mut().expect("it has that length");
-        self.tunnel.handle_initiation(initiation, room, now).map_err(reason)?;
-        self.authentic(from, INITIATION_LEN);
-        self.liveness.received();
-        self.send(RESPONSE_LEN, self.reply_address(from), out);
-        Ok(())
-    }
-
-    /// Completes a handshake that this node has begun.
-    pub(crate) fn handle_response(
-        &mut self,
-        from: OuterHeader,
-        response: &[u8; RESPONSE_LEN],
-        out: &mut Batch,
-        now: Instant,
-    ) -> Result<(), DropReason> {
-        self.tunnel.handle_response(response, now).map_err(reason)?;
-        self.authentic(from, RESPONSE_LEN);
-        self.liveness.received();
-        self.record.handshake_completed(self.tunnel.session_cipher(), now);
-        // An earlier announcement may have been lost, or the peer has restarted since.
-        self.request_announcement();
-        self.carried_packets = self.tunnel.is_busy();
-        let to = self.reply_address(from);
-        self.write(&[], 0, to, out, now); // a keepalive, which confirms the session
-        self.send_queued(to, out, now);
-        Ok(())
-    }
-
-    /// Stores a cookie for the next initiation.
-    pub(crate) fn handle_cookie(
-        &mut self,
-        cookie: &[u8; COOKIE_LEN],
-        now: Instant,
-    ) -> Result<(), DropReason> {
-        self.tunnel.handle_cookie(cookie, now).map_err(reason)
-    }
-
-    /// Whether the session is idle. Then one tick a second is enough.
-    pub(crate) fn is_idle(&self) -> bool {
-        let announces = self.carried_packets && self.announcements_left > 0;
-        let is_used =
-            self.sent_since_tick || self.used_since_tick || self.tunnel.is_busy() || announces;
-        !is_used && !self.path.as_ref().is_some_and(PathProber::is_busy)
-    }
-
-    /// Sends all messages that are due: handshakes, keepalives, path probes, requests for the
-    /// peer's workers' keys. Call it every 250 ms. Datagrams in `unfragmented` must be sent with DF
-    /// set.
+    /// Sends what is due, as far as the budget allows: handshakes, keepalives, path probes,
+    /// requests for the peer's workers' keys. Datagrams in `unfragmented` must be sent with DF set.
     pub(crate) fn tick(
         &mut self,
         node: &LocalNode,
@@ -77,60 +26,173 @@ impl PeerSession {
         now: Instant,
     ) {
         self.follow_first_worker();
-        let announces = self.carried_packets && self.announcements_left > 0 && self.is_up(now);
-        if let Some(addresses) = self.addresses.filter(|_| announces) {
+        self.waived_since_tick = false;
+        self.give_up_if_unneeded(now);
+        if let Some(priority) = self.handshakes.deferred.take() {
+            self.request_handshake(priority, out, now);
+        }
+        if self.visit.is_some() {
+            self.prepare(out, now);
+        }
+        self.announce(node, out, drops, now);
+        self.send_probes(unfragmented, drops, now);
+        if std::mem::take(&mut self.sent_since_tick) {
+            self.last_sent = Some(now);
+            self.owes_keepalive = false;
+        }
+        match self.tunnel.poll(now) {
+            Due::Nothing => {}
+            Due::Handshake => self.handle_handshake_due(out, now),
+            Due::Keepalive => self.owes_keepalive = true,
+            Due::GaveUp(queued) => drops.count(DropReason::NoAnswer, queued as u64),
+        }
+        if self.owes_keepalive || self.next_keepalive(now).is_some_and(|due| now >= due) {
+            self.send_keepalive(out, now);
+        }
+        if !self.is_watched() && !self.liveness.is_unresponsive() {
+            self.liveness.reset();
+        }
+    }
+
+    /// When the next tick is needed, unless there is input first. Call it after a tick.
+    pub(crate) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
+        let is_busy = self.sent_since_tick
+            || self.owes_keepalive
+            || self.tunnel.is_initiating()
+            || self.handshakes.deferred.is_some()
+            || self.is_watched()
+            || self.is_announcing(now)
+            || self.is_measuring(now);
+        if is_busy {
+            return Some(now);
+        }
+        let reports = self.is_kept_ready() && self.path_state.is_chosen;
+        let repeats_probes = self.is_kept_ready() && self.can_probe(now);
+        let timers = [
+            self.tunnel.poll_timeout(),
+            self.next_keepalive(now),
+            reports.then(|| now + REPORT_INTERVAL),
+            if repeats_probes { self.path.as_ref().and_then(PathProber::retry_at) } else { None },
+        ];
+        timers.into_iter().flatten().min()
+    }
+
+    fn is_watched(&self) -> bool {
+        self.liveness.is_waiting() && self.addresses.is_some() && self.endpoint.is_some()
+    }
+
+    fn give_up_if_unneeded(&mut self, now: Instant) {
+        let has_failed = self.has_handshake_failed(now);
+        if has_failed {
+            self.record.set_unanswered(!self.is_heard_since_initiation());
+            if !self.is_up(now) {
+                self.fail_visit(now);
+            }
+        }
+        if self.is_needed(now) {
+            return;
+        }
+        if self.first_worker.is_some() && self.liveness.is_unresponsive() {
+            // The first worker alone waits for the peer's return.
+            self.tunnel.retire_before(now);
+            self.liveness.reset();
+        }
+        if !self.is_watched() {
+            self.tunnel.let_expire();
+            if has_failed {
+                self.tunnel.stop_initiating();
+            }
+        }
+    }
+
+    fn is_announcing(&self, now: Instant) -> bool {
+        let is_worthwhile = self.demand.is_sustained() || self.has_announced;
+        is_worthwhile && self.carried_packets && self.announcements_left > 0 && self.is_up(now)
+    }
+
+    fn announce(&mut self, node: &LocalNode, out: &mut Batch, drops: &Drops, now: Instant) {
+        if let Some(addresses) = self.addresses
+            && self.is_announcing(now)
+            && self.next_announcement.is_none_or(|next| now >= next)
+            && self.spend(Priority::Upkeep, now)
+        {
+            let pause = TICK * (1 << (super::MAX_ANNOUNCEMENTS - self.announcements_left));
+            self.next_announcement = Some(now + self.budget.stretch(pause));
             self.announcements_left -= 1;
             let request = WorkerAnnouncement::encode(true, &node.worker_keys, addresses);
             self.send_own_packet(&request, out, drops, now);
         }
-        self.waived_since_tick = false;
-        self.send_probes(unfragmented, drops, now);
-        if std::mem::take(&mut self.sent_since_tick) {
-            self.last_sent = Some(now);
-        }
-        let due = self.tunnel.poll(now);
-        if let Due::GaveUp(queued) = due {
-            drops.count(DropReason::NoAnswer, queued as u64);
-        }
-        // Without an endpoint nothing is sent, but the tunnel's timers must run.
-        let Some(to) = self.endpoint else { return };
-        match due {
-            Due::Handshake => self.initiate(true, to, out, now),
-            Due::Keepalive => self.send_keepalive(to, out, now),
-            _ if self.keepalive_is_due(now) => self.send_keepalive(to, out, now),
-            _ => {}
-        }
     }
 
-    fn send_probes(&mut self, unfragmented: &mut Batch, drops: &Drops, now: Instant) {
-        let used = std::mem::take(&mut self.used_since_tick);
-        let (Some(addresses), true) = (self.addresses, self.is_up(now)) else { return };
-        let Some(path) = &mut self.path else { return };
-        let (requests, started) = path.tick(used, now);
-        if let Some(started) = started {
-            path.report().log(addresses.peer);
-            self.record.path_measured(path.report(), started);
+    /// When a NAT device or a firewall could forget a flow that has to stay open.
+    fn next_keepalive(&self, now: Instant) -> Option<Instant> {
+        // Shoal's engine finds this node through an anchor. The kernel's WireGuard cannot.
+        let may_be_kernel = self.cipher == Cipher::default() && !self.tunnel.is_peer_shoal();
+        let stays_open = self.demand.is_among_few || self.path_state.is_behind_nat && may_be_kernel;
+        let is_needed = self.path_state.is_anchor || stays_open && !self.nat.is_ruled_out();
+        if !is_needed || self.endpoint.is_none() {
+            return None;
         }
-        for request in requests {
-            let request = probe::request(request.number, request.length, addresses);
-            // Not padded: its length is the one to be tested.
-            self.send_padded(&request, request.len(), unfragmented, drops, now);
-        }
+        let interval = self.keepalive?;
+        Some(self.last_sent.map_or(now, |last| last + interval))
     }
 
-    /// Whether a NAT device or a firewall could forget the flow to the peer.
-    fn keepalive_is_due(&self, now: Instant) -> bool {
-        let is_needed = self.path_state.is_anchor || !self.nat.is_ruled_out();
-        self.keepalive.filter(|_| is_needed).is_some_and(|interval| {
-            self.last_sent.is_none_or(|then| now.saturating_duration_since(then) >= interval)
-        })
-    }
-
-    pub(super) fn send_keepalive(&mut self, to: SocketAddr, out: &mut Batch, now: Instant) {
+    fn send_keepalive(&mut self, out: &mut Batch, now: Instant) {
+        match self.endpoint {
+            Some(to) if self.is_up(now) => {
+                if !self.spend(Priority::Upkeep, now) {
+                    return;
+                }
+                self.write(&[], 0, to, out, now);
+            }
+            _ => self.prepare(out, now),
+        }
         self.last_sent = Some(now);
-        if !self.write(&[], 0, to, out, now) {
-            self.initiate(false, to, out, now);
+        self.owes_keepalive = false;
+    }
+
+    /// Checks whether the peer responds. Call it every
+    /// [`CHECK_INTERVAL`](crate::peers::liveness::CHECK_INTERVAL) while a response is missing.
+    pub(crate) fn check_liveness(
+        &mut self,
+        out: &mut Batch,
+        drops: &Drops,
+        now: Instant,
+        is_late: bool,
+    ) -> LivenessCheck {
+        let (Some(addresses), Some(_)) = (self.addresses, self.endpoint) else {
+            return LivenessCheck::default();
+        };
+        let is_up = self.is_up(now);
+        let measured = self.path.as_ref().and_then(|path| path.report().round_trip);
+        let patience = Patience {
+            is_late,
+            round_trip: measured.or(self.replies.shortest()),
+            slowdown: self.budget.slowdown(),
+            is_first_contact: !is_up && !self.demand.is_among_few,
+        };
+        // Without a session a request would only be queued, so a handshake replaces it.
+        if !is_up && self.liveness.is_waiting() {
+            self.ensure_handshake(self.handshake_priority(now), out, now);
         }
+        let check = self.liveness.check_within(now, patience, |priority| {
+            if is_up { self.budget.spend(priority, 1, now) } else { self.tunnel.is_initiating() }
+        });
+        if check.changed {
+            self.record.set_unresponsive(self.liveness.is_unresponsive());
+            if self.liveness.is_unresponsive() {
+                // The peer may have restarted, and then has lost its sessions.
+                self.ensure_handshake(Priority::Upkeep, out, now);
+            } else {
+                self.handle_recovery();
+            }
+        }
+        if check.send_request && is_up {
+            self.set_served(now);
+            self.replies.handle_echo_request(now);
+            self.send_own_packet(&addresses.request(), out, drops, now);
+        }
+        check
     }
 
     /// Sends the packets that were queued until there was a session.

@@ -33,11 +33,20 @@ impl PeerSession {
         }
     }
 
-    /// Looks for a waiver in an authentic message of the session `index`.
-    pub(super) fn handle_waiver(&mut self, index: u32, (packet, padding): (&[u8], &[u8])) {
-        if padding == PADDING && self.addresses.is_some_and(|addresses| addresses.is_reply(packet))
-        {
+    /// Looks for a waiver, or a plain reply, in an authentic message of the session `index`.
+    pub(super) fn handle_echo_reply(
+        &mut self,
+        index: u32,
+        (packet, padding): (&[u8], &[u8]),
+        now: Instant,
+    ) {
+        if !self.addresses.is_some_and(|addresses| addresses.is_reply(packet)) {
+            return;
+        }
+        if padding == PADDING {
             self.tunnel.set_checksums_waived(index);
+        } else {
+            self.replies.handle_echo_reply(now);
         }
     }
 }

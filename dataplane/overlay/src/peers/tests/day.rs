@@ -79,8 +79,7 @@ fn after_idle_minutes_the_next_packet_begins_a_session() {
 }
 
 #[test]
-fn an_idle_worker_ticks_once_a_second_and_misses_no_timer() {
-    // Each offset puts the session's turn at another one of the skipped ticks.
+fn an_idle_worker_sleeps_and_misses_no_timer() {
     for offset in 0..4 {
         let (mut a, mut b) = pair();
         a.send(&ping(0));
@@ -91,7 +90,7 @@ fn an_idle_worker_ticks_once_a_second_and_misses_no_timer() {
         let mut ticks = 0;
         // WireGuard answers a packet with a keepalive after ten seconds.
         while b.datagrams().is_empty() {
-            assert!(ticks <= 12, "no keepalive after {:?}", now - start);
+            assert!(ticks <= 4, "no keepalive after {:?}", now - start);
             b.peers.tick(&mut b.out, &mut Batch::new(), now, |_, _| {});
             now += b.peers.tick_interval();
             ticks += 1;

@@ -1,0 +1,101 @@
+//! Picks the peers whose paths are measured without traffic: slowly in rotation, and quickly for a
+//! check that someone has asked for.
+
+use shoal_common::Backoff;
+use shoal_paths::{Budget, Priority};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::{Duration, Instant},
+};
+
+/// The rotation visits one peer after half of this time to all of it.
+const ROTATION_PAUSE: Duration = Duration::from_secs(14);
+/// Checks that begin in one tick. With 13 packets each, they use about the whole budget.
+const CHECKS_PER_TICK: usize = 4;
+
+#[derive(Default)]
+pub(super) struct Survey {
+    /// Empty if there is no rotation.
+    peers: Vec<u32>,
+    position: usize,
+    next_visit: Option<Instant>,
+    /// Peers that have not responded. They get every second visit, so that a repair shows soon.
+    failed: BTreeSet<u32>,
+    last_failed: u32,
+    is_turn_of_failed: bool,
+    checks: VecDeque<u32>,
+}
+
+impl Survey {
+    /// `seed` differs between nodes, so that they do not all visit the same peer at once.
+    pub(super) fn new(seed: u16) -> Survey {
+        Survey { position: seed.into(), ..Survey::default() }
+    }
+
+    pub(super) fn set_rotation(&mut self, mut peers: Vec<u32>) {
+        peers.sort_unstable();
+        self.failed.retain(|peer| peers.binary_search(peer).is_ok());
+        self.peers = peers;
+    }
+
+    pub(super) fn set_failed(&mut self, peer: u32, has_failed: bool) {
+        if has_failed {
+            self.failed.insert(peer);
+        } else {
+            self.failed.remove(&peer);
+        }
+    }
+
+    /// Queues the peers that are not queued yet.
+    pub(super) fn add_checks(&mut self, mut peers: Vec<u32>) {
+        let queued = BTreeSet::from_iter(self.checks.iter().copied());
+        peers.retain(|peer| !queued.contains(peer));
+        let first = self.position % peers.len().max(1);
+        peers.rotate_left(first);
+        self.checks.extend(peers);
+    }
+
+    pub(super) fn has_checks(&self) -> bool {
+        !self.checks.is_empty()
+    }
+
+    /// The peers whose checks begin in this tick.
+    pub(super) fn poll_checks(&mut self, budget: &Budget, now: Instant) -> Vec<u32> {
+        if budget.ready_at(Priority::Upkeep, now) > now {
+            return Vec::new();
+        }
+        let count = CHECKS_PER_TICK.div_ceil(budget.slowdown() as usize);
+        self.checks.drain(..count.min(self.checks.len())).collect()
+    }
+
+    /// The peer whose turn in the rotation has come.
+    pub(super) fn poll_rotation(&mut self, budget: &Budget, now: Instant) -> Option<u32> {
+        if self.peers.is_empty() {
+            self.next_visit = None;
+            return None;
+        }
+        if self.next_visit.is_some_and(|next| now < next) {
+            return None;
+        }
+        let pause = Backoff::unlimited(ROTATION_PAUSE).advance_with_jitter();
+        // The first call only starts the clock, since peers may not know this node yet.
+        self.next_visit.replace(now + pause)?;
+        if budget.slowdown() > 1 {
+            return None;
+        }
+        self.is_turn_of_failed = !self.is_turn_of_failed;
+        let mut failed = self.failed.range(self.last_failed + 1..).chain(&self.failed);
+        if self.is_turn_of_failed
+            && let Some(peer) = failed.next()
+        {
+            self.last_failed = *peer;
+            return Some(*peer);
+        }
+        self.position += 1;
+        Some(self.peers[self.position % self.peers.len()])
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.next_visit
+    }
+}
