@@ -1,7 +1,7 @@
 //! Readiness checks, which withdraw a task from load balancing without stopping it.
 //!
-//! A task's node runs the checks, and sends the results straight to the other nodes. Results are
-//! not part of the cluster's state, so they need no quorum.
+//! A task's node runs the checks, and managers relay the results from memory. Results are not part
+//! of the cluster's state, so they need no quorum.
 mod labels;
 
 pub use labels::{Checks, Probe, SecondName};
@@ -17,6 +17,19 @@ pub const SECOND_VIPS_OPTION: &str = "second-vips";
 
 /// The results of one node's tasks, by task ID.
 pub type NodeResults = BTreeMap<String, TaskResults>;
+
+/// Orders one node's results, which arrive on several paths. Nodes of 0.5.0 always have the default.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct ResultVersion(pub u64);
+
+/// One node's results at one time.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ResultReport {
+    /// Rises with each change.
+    pub version: ResultVersion,
+    /// The results of all its checked tasks.
+    pub results: NodeResults,
+}
 
 /// One of a service's two checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

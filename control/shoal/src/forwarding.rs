@@ -9,9 +9,11 @@ use shoal_api::{Swarm, Tunnel, serve_connection};
 use shoal_common::{boxed, spawn};
 use shoal_feature_registration::Contact;
 use shoal_identity::{Dialer, NodeCertificate};
-use shoal_model::{AssignedTask, Overlay, checks::NodeResults};
+use shoal_model::{AssignedTask, Overlay, checks::ResultReport};
 use shoal_network::Ends;
-use shoal_node_server::{Connection, KnownManagers, NodeApi, NodeDrains, NodePaths, NodeReadiness};
+use shoal_node_server::{
+    Connection, KnownManagers, NodeApi, NodeDrains, NodePaths, NodeReadiness, RelayLink,
+};
 use std::sync::{Arc, OnceLock, Weak};
 
 const STARTING: &str = "its daemon is starting";
@@ -77,8 +79,13 @@ impl NodePaths for ForwardedApi {
 }
 
 impl NodeReadiness for ForwardedApi {
-    fn results(&self) -> Option<tokio::sync::watch::Receiver<NodeResults>> {
+    fn results(&self) -> Option<tokio::sync::watch::Receiver<ResultReport>> {
         Some(self.started.get()?.1.upgrade()?.member()?.agent.check_results())
+    }
+
+    fn relay(&self, node: &str, link: RelayLink) -> bool {
+        let member = self.started.get().and_then(|(_, membership)| membership.upgrade()?.member());
+        member.is_some_and(|member| member.agent.relay_check_results(node, link))
     }
 }
 

@@ -98,6 +98,12 @@ fn every_path_follows_the_check_even_without_a_manager() {
     set_role(&tasks[0], "primary");
     leads_to(&tasks[0]);
     sh_until(manager, "shoal lb inspect db", "withdrawn");
+    wait_for("the manager to relay all results", patiently(), || {
+        let direct = sh(cluster.node(2), &format!("ss -Htn state established dst {entrance}:2377"));
+        ensure!(direct.is_empty(), "{direct}");
+        Ok(())
+    })
+    .unwrap();
 
     // The primary dies with the only manager, and never takes back its claim.
     cluster.cut(0).unwrap();

@@ -6,7 +6,7 @@
 //! [`Agent::shutdown`] ends them all. Containers, traffic and DNS continue without them.
 use crate::{
     bans,
-    checks::ResultFetcher,
+    checks::{ResultFetcher, ResultRelay},
     dispatch::dispatch,
     follower,
     health::{HealthMonitor, HealthSources},
@@ -108,6 +108,7 @@ pub struct Agent {
     _broker: Arc<dyn CallBackBroker>,
     session: watch::Receiver<SessionState>,
     assignments: watch::Receiver<Option<Arc<NodeAssignment>>>,
+    result_relay: ResultRelay,
     tasks: Mutex<JoinSet<()>>,
     state_dir: PathBuf,
 }
@@ -259,6 +260,7 @@ impl Agent {
             _broker: broker,
             session,
             assignments: assigned,
+            result_relay: ResultRelay::default(),
             tasks: Mutex::new(tasks),
             state_dir: config.state_dir,
         })
@@ -354,8 +356,14 @@ impl Agent {
     }
 
     /// Follows the results of this node's readiness checks.
-    pub fn check_results(&self) -> watch::Receiver<shoal_model::checks::NodeResults> {
+    pub fn check_results(&self) -> watch::Receiver<shoal_model::checks::ResultReport> {
         self.context.plane.own_check_results()
+    }
+
+    /// See [`shoal_node_server::NodeReadiness::relay`].
+    pub fn relay_check_results(&self, node: &str, link: shoal_node_server::RelayLink) -> bool {
+        let is_manager = self.config.certificate.borrow().identity().role == Role::Manager;
+        is_manager && self.result_relay.accept(node, link)
     }
 
     /// The last assignment received.
@@ -513,6 +521,7 @@ impl Agent {
     }
 
     async fn end_tasks(&self) {
+        self.result_relay.close();
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
     }

@@ -1,13 +1,22 @@
 //! Runs the readiness checks of a task, within its runner's tokio task. The data plane applies the
-//! results, and other nodes fetch them from there.
+//! results, and [`ResultFetcher`] exchanges them with other nodes.
+mod board;
 mod damping;
+mod direct;
+mod fallback;
+mod liveness;
+mod messages;
 mod pace;
 mod pages;
 mod peers;
 mod probe;
+mod relay;
+mod relay_client;
+mod sources;
 mod tunnel;
 
 pub(crate) use peers::ResultFetcher;
+pub(crate) use relay::ResultRelay;
 
 use crate::runner::{Order, RunnerContext};
 use damping::Damping;
@@ -64,7 +73,9 @@ impl CheckedTask<'_> {
         let limit = label.and_then(|time| start_timeout(time).ok()).unwrap_or(UPDATE_PATIENCE);
         let mut results = self.context.plane.own_check_results();
         let passed = results.wait_for(|all| {
-            all.get(self.id()).is_some_and(|own| own.main.has_passed() || own.second.has_passed())
+            all.results
+                .get(self.id())
+                .is_some_and(|own| own.main.has_passed() || own.second.has_passed())
         });
         if timeout(limit, passed).await.is_err() {
             tracing::debug!(task = self.id(), "the update continues with a withdrawn task");
@@ -151,7 +162,7 @@ impl CheckedTask<'_> {
 
     fn passes_main_check(&self) -> bool {
         let results = self.context.plane.own_check_results();
-        results.borrow().get(self.id()).is_some_and(|own| own.main.has_passed())
+        results.borrow().results.get(self.id()).is_some_and(|own| own.main.has_passed())
     }
 }
 

@@ -2,28 +2,67 @@
 //!
 //! A task without a result is withdrawn. The last results of a node that cannot be reached stay in
 //! force, because its tasks keep running while its daemon restarts.
+mod needs;
+
+pub use needs::{CheckingNode, CheckingNodes, Urgency};
+
 use crate::groups::{Pool, pooled_with};
 use serde::{Deserialize, Serialize};
 use shoal_model::{
     Fault, NodeTable, TableService, TableTask,
-    checks::{Admission, CheckProblem, CheckResult, NodeResults, TaskResults},
+    checks::{
+        Admission, CheckProblem, CheckResult, NodeResults, ResultReport, ResultVersion, TaskResults,
+    },
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Tasks that a problem names.
 const MAX_NAMED_TASKS: usize = 5;
+
+/// A change in what this node knows of another node's results.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ResultUpdate {
+    /// Replaces the known results, if present.
+    pub report: Option<Arc<ResultReport>>,
+    /// Whether further changes arrive.
+    pub is_current: bool,
+}
 
 /// What this node knows of the checks on all nodes, including itself.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct KnownResults {
     /// By node ID, so that no node can answer for another's task.
     nodes: BTreeMap<String, NodeResults>,
+    #[serde(default)]
+    versions: BTreeMap<String, ResultVersion>,
     /// The nodes whose changes arrive. The results of the others may be stale.
     #[serde(skip)]
     current: BTreeSet<String>,
 }
 
 impl KnownResults {
+    pub(crate) fn handle_update(&mut self, node: &str, update: ResultUpdate) {
+        if let Some(report) = update.report {
+            self.handle_report(node, Arc::unwrap_or_clone(report));
+        }
+        if !update.is_current && self.handle_silence(node) {
+            tracing::debug!(node, "a node's readiness results no longer arrive in time");
+        }
+    }
+
+    pub(crate) fn handle_report(&mut self, node: &str, report: ResultReport) {
+        self.versions.insert(node.to_owned(), report.version);
+        self.handle_results(node, report.results);
+    }
+
+    /// The lowest version if none is known.
+    pub(crate) fn version_of(&self, node: &str) -> ResultVersion {
+        self.versions.get(node).copied().unwrap_or_default()
+    }
+
     pub(crate) fn handle_results(&mut self, node: &str, results: NodeResults) {
         self.nodes.insert(node.to_owned(), results);
         self.current.insert(node.to_owned());
@@ -36,6 +75,7 @@ impl KnownResults {
 
     pub(crate) fn retain_nodes(&mut self, is_needed: impl Fn(&str) -> bool) {
         self.nodes.retain(|node, _| is_needed(node));
+        self.versions.retain(|node, _| is_needed(node));
         self.current.retain(|node| is_needed(node));
     }
 

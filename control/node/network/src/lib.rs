@@ -64,8 +64,9 @@ pub use own_networks::definition::PREDEFINED;
 pub use own_networks::options::{DefaultOption, HOST_BINDING, is_ifname};
 pub use own_networks::{NetworkEvent, OwnNetworks};
 pub use plane::{
-    ArrivingAddress, CallObserver, CallerNode, CheckingNodes, ClosedPort, EdgeConfig, Ends,
-    HostFirewall, PlainPath, Plane, ProbeError, ProxyReport, SleeperWatch, closed_to_nodes,
+    ArrivingAddress, CallObserver, CallerNode, CheckingNode, CheckingNodes, ClosedPort, EdgeConfig,
+    Ends, HostFirewall, PlainPath, Plane, ProbeError, ProxyReport, ResultUpdate, SleeperWatch,
+    Urgency, closed_to_nodes,
 };
 pub use plugins::NetworkPlugins;
 pub use plugins::settings::{EndpointOptions, Joined, PluginSettings};

@@ -38,9 +38,9 @@ mod update;
 mod veths;
 mod witness;
 
+pub use crate::checks::{CheckingNode, CheckingNodes, ResultUpdate, Urgency};
 pub use arriving::ArrivingAddress;
 pub use calls::CallObserver;
-pub use checks::CheckingNodes;
 pub(crate) use children::{remove_parents, update_parents};
 pub use drains::{CallerNode, Ends};
 pub use edge::{EdgeConfig, HostFirewall};

@@ -19,14 +19,22 @@ pub enum ConnectError {
     Malformed(#[from] serde_json::Error),
 }
 
-fn refusal(status: &Status) -> &str {
-    match status.code() {
-        // Its services are checked by name before they are looked up.
-        Code::Unimplemented | Code::PermissionDenied
-            if status.message().contains("no such method") =>
-        {
-            "it has an earlier version, which does not serve this request"
-        }
-        _ => status.message(),
+impl ConnectError {
+    /// Whether the node has an earlier version, which lacks the called method.
+    pub fn is_unknown_method(&self) -> bool {
+        matches!(self, ConnectError::Refused(status) if is_unknown_method(status))
     }
+}
+
+fn refusal(status: &Status) -> &str {
+    if is_unknown_method(status) {
+        return "it has an earlier version, which does not serve this request";
+    }
+    status.message()
+}
+
+/// A node's services are checked by name before they are looked up.
+fn is_unknown_method(status: &Status) -> bool {
+    matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
+        && status.message().contains("no such method")
 }

@@ -7,7 +7,8 @@
 //! [`shoal_identity::METHODS`]. Two services for managers are part of this crate: connections to a
 //! node's Docker API ([`api_server`], [`connect`]), and the probing of its paths to the other nodes
 //! ([`paths_server`], [`probe_paths`]). A third tells any node of the proxy's connections ([`identify`]).
-//! A fourth streams the results of readiness checks ([`readiness_server`], [`ResultStream`]).
+//! A fourth streams the results of readiness checks ([`readiness_server`], [`ResultStream`],
+//! [`RelayLink`]).
 //!
 //! Tokio tasks: [`PeerServer::serve`], which the agent owns, with those of
 //! [`shoal_identity::serve`]. Each connection to the API has a task on both nodes, which ends when
@@ -25,5 +26,5 @@ pub use drains::{Answers, MAX_IDENTIFIED, NodeDrains, drains_server, identify};
 pub use error::ConnectError;
 pub use managers::{KnownManagers, check_caller};
 pub use paths::{NodePaths, Probes, paths_server, probe_paths};
-pub use readiness::{NodeReadiness, ResultSender, ResultStream, readiness_server};
+pub use readiness::{NodeReadiness, RelayLink, ResultSender, ResultStream, readiness_server};
 pub use server::PeerServer;

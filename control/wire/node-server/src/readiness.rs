@@ -1,12 +1,16 @@
-//! Streams the results of a node's readiness checks to other nodes, without a manager in between.
+//! Streams the results of a node's readiness checks to other nodes, directly or through a manager.
+mod link;
+
+pub use link::RelayLink;
+
 use crate::ConnectError;
 use shoal_common::boxed;
 use shoal_identity::{
-    CLIENT_KEEPALIVE_TIMEOUT, Dialer, NodeCertificate, connect_for_streams, node_config,
+    CLIENT_KEEPALIVE_TIMEOUT, Dialer, NodeCertificate, Peer, connect_for_streams, node_config,
 };
-use shoal_model::checks::NodeResults;
+use shoal_model::checks::{ResultReport, ResultVersion};
 use shoal_rpc::{
-    Json, WatchReadinessRequest,
+    Json, ReadinessReport, WatchReadinessRequest,
     readiness_client::ReadinessClient,
     readiness_server::{Readiness, ReadinessServer},
 };
@@ -22,7 +26,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The part of a node that runs readiness checks.
 pub trait NodeReadiness: Send + Sync + 'static {
     /// Follows the results. `None` while the node has no agent.
-    fn results(&self) -> Option<watch::Receiver<NodeResults>>;
+    fn results(&self) -> Option<watch::Receiver<ResultReport>>;
+
+    /// Starts to relay results from and to `node`. Returns `false` unless this is a running manager.
+    fn relay(&self, node: &str, link: RelayLink) -> bool;
 }
 
 /// Answers the calls of [`readiness_server`].
@@ -30,33 +37,48 @@ pub struct ResultSender(Arc<dyn NodeReadiness>);
 
 /// Creates the service.
 pub fn readiness_server(node: Arc<dyn NodeReadiness>) -> ReadinessServer<ResultSender> {
-    ReadinessServer::new(ResultSender(node))
+    ReadinessServer::new(ResultSender(node)).max_decoding_message_size(MAX_RESULTS_BYTES)
 }
 
 #[boxed]
 impl Readiness for ResultSender {
-    type WatchStream = BoxStream<Json>;
+    type WatchStream = BoxStream<ReadinessReport>;
+    type RelayStream = BoxStream<Json>;
+
+    async fn relay(
+        &self,
+        request: Request<Streaming<Json>>,
+    ) -> Result<Response<BoxStream<Json>>, Status> {
+        // The certificate names the node, so it cannot publish another's results.
+        let node = Peer::of(&request)?.node()?.node_id.clone();
+        let (link, messages) = RelayLink::accept(request.into_inner());
+        if !self.0.relay(&node, link) {
+            return Err(Status::unavailable("it is not a running manager"));
+        }
+        Ok(Response::new(messages))
+    }
 
     async fn watch(
         &self,
         _request: Request<WatchReadinessRequest>,
-    ) -> Result<Response<BoxStream<Json>>, Status> {
+    ) -> Result<Response<BoxStream<ReadinessReport>>, Status> {
         let results =
             self.0.results().ok_or_else(|| Status::unavailable("its daemon is starting"))?;
         // A slow reader skips to the latest results.
-        let messages: BoxStream<Json> = Box::pin(WatchStream::new(results).map(encode));
+        let messages: BoxStream<ReadinessReport> = Box::pin(WatchStream::new(results).map(encode));
         Ok(Response::new(messages))
     }
 }
 
-fn encode(results: NodeResults) -> Result<Json, Status> {
-    let json = serde_json::to_vec(&results).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(Json { json })
+fn encode(report: ResultReport) -> Result<ReadinessReport, Status> {
+    let results =
+        serde_json::to_vec(&report.results).map_err(|error| Status::internal(error.to_string()))?;
+    Ok(ReadinessReport { results, version: report.version.0 })
 }
 
 /// Another node's results. Pings end the stream about three seconds after that node falls silent.
 pub struct ResultStream {
-    messages: Streaming<Json>,
+    messages: Streaming<ReadinessReport>,
     /// Keeps the connection and its pings going.
     _client: ReadinessClient<Channel>,
 }
@@ -87,10 +109,10 @@ impl ResultStream {
     /// # Errors
     /// If the stream has ended, or a message is malformed.
     #[boxed]
-    pub async fn receive(&mut self) -> Result<NodeResults, ConnectError> {
+    pub async fn receive(&mut self) -> Result<ResultReport, ConnectError> {
         let message = self.messages.message().await?;
         let message = message.ok_or_else(|| Status::unavailable("its agent has ended"))?;
-        let results = serde_json::from_slice::<NodeResults>(&message.json);
-        Ok(results.map_err(|error| Status::invalid_argument(error.to_string()))?)
+        let results = serde_json::from_slice(&message.results)?;
+        Ok(ResultReport { version: ResultVersion(message.version), results })
     }
 }

@@ -867,6 +867,15 @@ pub struct DrainAnswer {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchReadinessRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadinessReport {
+    /// JSON, model::checks::NodeResults
+    #[prost(bytes = "vec", tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<u8>,
+    /// model::checks::ResultVersion
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeOffer {
     #[prost(string, tag = "1")]
     pub volume: ::prost::alloc::string::String,
@@ -5644,12 +5653,12 @@ pub mod readiness_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The results of the node's readiness checks, model::checks::NodeResults: at once, and after each change.
+        /// The results of the node's readiness checks: at once, and after each change.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchReadinessRequest>,
         ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::Json>>,
+            tonic::Response<tonic::codec::Streaming<super::ReadinessReport>>,
             tonic::Status,
         > {
             self.inner
@@ -5665,6 +5674,29 @@ pub mod readiness_client {
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("shoal.v1.Readiness", "Watch"));
             self.inner.server_streaming(req, path, codec).await
+        }
+        /// Takes the caller's results, and sends those of all other callers. Any manager serves it, even without a quorum.
+        /// The messages are the agent's checks::messages::{ToRelay, FromRelay}.
+        pub async fn relay(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::Json>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Json>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/shoal.v1.Readiness/Relay");
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("shoal.v1.Readiness", "Relay"));
+            self.inner.streaming(req, path, codec).await
         }
     }
 }
@@ -5683,15 +5715,27 @@ pub mod readiness_server {
     pub trait Readiness: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::Json, tonic::Status>,
+                Item = std::result::Result<super::ReadinessReport, tonic::Status>,
             >
             + std::marker::Send
             + 'static;
-        /// The results of the node's readiness checks, model::checks::NodeResults: at once, and after each change.
+        /// The results of the node's readiness checks: at once, and after each change.
         async fn watch(
             &self,
             request: tonic::Request<super::WatchReadinessRequest>,
         ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+        /// Server streaming response type for the Relay method.
+        type RelayStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Json, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Takes the caller's results, and sends those of all other callers. Any manager serves it, even without a quorum.
+        /// The messages are the agent's checks::messages::{ToRelay, FromRelay}.
+        async fn relay(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::Json>>,
+        ) -> std::result::Result<tonic::Response<Self::RelayStream>, tonic::Status>;
     }
     /// Served by every node. Callers: all nodes.
     #[derive(Debug)]
@@ -5777,7 +5821,7 @@ pub mod readiness_server {
                         T: Readiness,
                     > tonic::server::ServerStreamingService<super::WatchReadinessRequest>
                     for WatchSvc<T> {
-                        type Response = super::Json;
+                        type Response = super::ReadinessReport;
                         type ResponseStream = T::WatchStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -5812,6 +5856,50 @@ pub mod readiness_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/shoal.v1.Readiness/Relay" => {
+                    #[allow(non_camel_case_types)]
+                    struct RelaySvc<T: Readiness>(pub Arc<T>);
+                    impl<T: Readiness> tonic::server::StreamingService<super::Json>
+                    for RelaySvc<T> {
+                        type Response = super::Json;
+                        type ResponseStream = T::RelayStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::Json>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Readiness>::relay(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RelaySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -2,7 +2,7 @@
 //!
 //! A request names the last task that the caller has, so the responding node keeps no state.
 use serde::{Deserialize, Serialize};
-use shoal_model::checks::NodeResults;
+use shoal_model::checks::{NodeResults, ResultReport, ResultVersion};
 use std::ops::Bound::{Excluded, Unbounded};
 
 const TASKS_PER_PAGE: usize = 8;
@@ -25,15 +25,17 @@ pub(super) enum Message {
 pub(super) struct Page {
     pub(super) results: NodeResults,
     pub(super) is_last: bool,
+    #[serde(default)]
+    pub(super) version: ResultVersion,
 }
 
 impl Page {
     /// The results of the first tasks whose IDs sort after `after`.
-    pub(super) fn of(all: &NodeResults, after: &str) -> Page {
-        let mut rest = all.range::<str, _>((Excluded(after), Unbounded));
+    pub(super) fn of(all: &ResultReport, after: &str) -> Page {
+        let mut rest = all.results.range::<str, _>((Excluded(after), Unbounded));
         let first = rest.by_ref().take(TASKS_PER_PAGE);
         let results = first.map(|(task, results)| (task.clone(), results.clone())).collect();
-        Page { results, is_last: rest.next().is_none() }
+        Page { results, is_last: rest.next().is_none(), version: all.version }
     }
 }
 
@@ -48,10 +50,11 @@ mod tests {
     use shoal_model::checks::{CheckResult, TaskResults};
     use shoal_net::NodeDatagram;
 
-    fn longest_results(tasks: usize) -> NodeResults {
+    fn longest_results(tasks: usize) -> ResultReport {
         let result = CheckResult::Exit { code: i32::MIN };
         let results = TaskResults { main: result, second: result };
-        (0..tasks).map(|task| (format!("{task:025}"), results.clone())).collect()
+        let results = (0..tasks).map(|task| (format!("{task:025}"), results.clone())).collect();
+        ResultReport { version: ResultVersion(u64::MAX), results }
     }
 
     #[test]
@@ -65,7 +68,7 @@ mod tests {
                 page.is_last
             });
             assert!(is_complete);
-            assert_eq!(received, all);
+            assert_eq!(received, all.results);
         }
     }
 
@@ -73,9 +76,9 @@ mod tests {
     fn removing_a_task_between_two_pages_skips_no_other() {
         let mut all = longest_results(TASKS_PER_PAGE + 1);
         let first = Page::of(&all, "").results;
-        all.remove(cursor(&first));
+        all.results.remove(cursor(&first));
         let second = Page::of(&all, cursor(&first)).results;
-        assert_eq!(second, NodeResults::from_iter(all.pop_last()));
+        assert_eq!(second, NodeResults::from_iter(all.results.pop_last()));
     }
 
     #[test]

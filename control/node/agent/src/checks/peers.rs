@@ -1,135 +1,183 @@
-//! Fetches other nodes' results, with one tokio task for each node that runs a checked task.
+//! Exchanges results with other nodes, as [`Sources`] decides.
 //!
-//! Results arrive on a stream. While there is none, they are polled through the overlay's tunnel.
-use super::tunnel::ResultTunnel;
-use crate::session::SessionConfig;
-use shoal_common::{Backoff, boxed};
+//! It owns a tokio task for each manager and each direct fetch. While the node's table has no
+//! checked task, there are none.
+use super::{
+    direct::DirectFetch,
+    fallback::Fetch,
+    liveness::PING_INTERVAL,
+    relay_client::RelayClient,
+    sources::{Event, RelayId, Sources},
+    tunnel::ResultTunnel,
+};
+use crate::{managers::KnownManager, session::SessionConfig};
+use shoal_common::{boxed, next_tick};
 use shoal_identity::{CallBackBroker, Dialer};
-use shoal_model::checks::NodeResults;
-use shoal_network::Plane;
-use shoal_node_server::{ConnectError, ResultStream};
-use std::{collections::BTreeMap, convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
-use tokio::{sync::watch, task::JoinSet, time::sleep};
+use shoal_model::checks::ResultReport;
+use shoal_network::{CheckingNodes, Plane};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+    time::{Instant, sleep_until},
+};
 
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const MAX_RETRY: Duration = Duration::from_secs(2);
-/// Time for the first stream to open, so that a healthy cluster does not poll.
-const FIRST_HEAD_START: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Of more managers, all nodes use those with the lowest IDs.
+const MAX_RELAYS: usize = 7;
+/// Tasks wait while the queue is full.
+const EVENT_QUEUE: usize = 16;
 
 /// The daemon runs this, and so does the supervisor.
 #[derive(Clone)]
 pub(crate) struct ResultFetcher {
     plane: Arc<Plane>,
     session: Arc<SessionConfig>,
+    own: Option<watch::Receiver<ResultReport>>,
     dialer: Dialer,
     tunnel: Arc<ResultTunnel>,
 }
 
-/// Dropping this ends the stream.
-struct Fetch {
-    addr: SocketAddr,
-    _task: JoinSet<()>,
-}
-
 impl ResultFetcher {
-    /// Also serves `own` to the nodes that poll this one.
+    /// Also publishes `own` to the relays, and serves it to the nodes that poll this one.
     pub(crate) fn new(
         plane: &Arc<Plane>,
         session: &SessionConfig,
-        own: Option<watch::Receiver<NodeResults>>,
+        own: Option<watch::Receiver<ResultReport>>,
     ) -> ResultFetcher {
         let session = Arc::new(session.clone());
         let dialer = Dialer::default();
         dialer.set_broker(&(Arc::clone(&session) as Arc<dyn CallBackBroker>));
-        let tunnel = Arc::new(ResultTunnel::new(Arc::clone(plane), own));
-        ResultFetcher { plane: Arc::clone(plane), session, dialer, tunnel }
+        let tunnel = Arc::new(ResultTunnel::new(Arc::clone(plane), own.clone()));
+        ResultFetcher { plane: Arc::clone(plane), session, own, dialer, tunnel }
     }
 
     pub(crate) async fn run(self) {
+        let (events, received) = mpsc::channel(EVENT_QUEUE);
+        let exchange = Exchange {
+            fetcher: &self,
+            sources: Sources::new(rand::random()),
+            has_checks: false,
+            relays: Vec::new(),
+            fetches: BTreeMap::new(),
+            events,
+        };
         tokio::select! {
-            () = self.follow_all() => {}
+            () = exchange.run(received) => {}
             never = self.tunnel.run() => match never {},
         }
     }
+}
 
-    async fn follow_all(&self) {
-        let mut nodes = self.plane.checking_nodes();
-        let mut fetches: BTreeMap<String, Fetch> = BTreeMap::new();
+struct Exchange<'a> {
+    fetcher: &'a ResultFetcher,
+    sources: Sources,
+    has_checks: bool,
+    relays: Vec<RunningRelay>,
+    fetches: BTreeMap<String, RunningFetch>,
+    events: mpsc::Sender<Event>,
+}
+
+struct RunningRelay {
+    manager: KnownManager,
+    id: RelayId,
+    _task: JoinSet<()>,
+}
+
+struct RunningFetch {
+    fetch: Fetch,
+    _task: JoinSet<()>,
+}
+
+impl Exchange<'_> {
+    async fn run(mut self, mut events: mpsc::Receiver<Event>) {
+        let began = Instant::now();
+        let mut needs = self.fetcher.plane.checking_nodes();
+        needs.mark_changed();
         loop {
-            let wanted = nodes.borrow_and_update().clone();
-            fetches.retain(|node, fetch| wanted.get(node) == Some(&fetch.addr));
-            for (node, addr) in wanted {
-                fetches.entry(node.clone()).or_insert_with(|| {
-                    let mut task = JoinSet::new();
-                    task.spawn(boxed(self.clone().follow(node, addr)));
-                    Fetch { addr, _task: task }
-                });
+            // The list of managers is read at a tick at which the pings wake this process anyway.
+            let tick = next_tick(PING_INTERVAL);
+            let wake_at = self.sources.poll_timeout().map_or(tick, |due| tick.min(began + due));
+            tokio::select! {
+                changed = needs.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    let nodes = needs.borrow_and_update().clone();
+                    self.handle_needs(&nodes, began.elapsed());
+                }
+                Some(event) = events.recv() => self.sources.handle_event(event, began.elapsed()),
+                () = sleep_until(wake_at), if self.has_checks => {}
             }
-            self.plane.forget_unused_results(|node| fetches.contains_key(node));
-            if nodes.changed().await.is_err() {
-                return;
+            self.follow_managers(began.elapsed());
+            let updates = self.sources.poll_updates(began.elapsed());
+            if !updates.is_empty() {
+                self.fetcher.plane.update_node_results(updates);
             }
+            self.run_fetches();
         }
     }
 
-    async fn follow(self, node: String, addr: SocketAddr) {
-        let mut head_start = FIRST_HEAD_START;
-        loop {
-            let mut stream = tokio::select! {
-                stream = self.connect(&node, addr) => stream,
-                never = self.poll(&node, head_start) => match never {},
+    fn handle_needs(&mut self, nodes: &CheckingNodes, now: Duration) {
+        let plane = &self.fetcher.plane;
+        self.has_checks = nodes.includes_own || !nodes.peers.is_empty();
+        self.sources.handle_needs(&nodes.peers, |node| plane.result_version(node), now);
+        plane.forget_unused_results(|node| nodes.peers.contains_key(node));
+    }
+
+    fn wanted_relays(&self) -> Vec<KnownManager> {
+        if !self.has_checks {
+            return Vec::new();
+        }
+        let mut managers = self.fetcher.session.selector().all().to_vec();
+        managers.retain(|manager| !manager.id.is_empty());
+        managers.sort_by(|first, second| first.id.cmp(&second.id));
+        managers.truncate(MAX_RELAYS);
+        managers
+    }
+
+    fn follow_managers(&mut self, now: Duration) {
+        let wanted = self.wanted_relays();
+        for former in self.relays.extract_if(.., |relay| !wanted.contains(&relay.manager)) {
+            self.sources.remove_relay(former.id, now);
+        }
+        for manager in wanted {
+            if self.relays.iter().any(|relay| relay.manager == manager) {
+                continue;
+            }
+            let id = self.sources.add_relay(&manager.id);
+            let client = RelayClient {
+                relay: id,
+                own: self.fetcher.own.clone(),
+                events: self.events.clone(),
             };
-            let Err(error) = self.receive(&node, &mut stream).await;
-            tracing::debug!(node, %error, "the stream of a node's readiness results has ended");
-            self.plane.lose_node_results(&node);
-            head_start = Duration::ZERO;
-            sleep(FIRST_RETRY).await;
+            let session = Arc::clone(&self.fetcher.session);
+            let task = owned_task(client.run(session, manager.id.clone(), manager.addr));
+            self.relays.push(RunningRelay { manager, id, _task: task });
         }
     }
 
-    /// Retries until a stream has delivered its first results.
-    async fn connect(&self, node: &str, addr: SocketAddr) -> ResultStream {
-        let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
-        loop {
-            match self.open(node, addr).await {
-                Ok(stream) => return stream,
-                Err(error) => tracing::debug!(node, %error, "cannot stream readiness results"),
-            }
-            sleep(backoff.advance()).await;
+    fn run_fetches(&mut self) {
+        let wanted = self.sources.fetches();
+        self.fetches.retain(|node, running| wanted.get(node) == Some(&running.fetch));
+        for (node, &fetch) in wanted {
+            self.fetches.entry(node.clone()).or_insert_with(|| {
+                let direct = DirectFetch {
+                    node: node.clone(),
+                    fetch,
+                    session: Arc::clone(&self.fetcher.session),
+                    dialer: self.fetcher.dialer.clone(),
+                    tunnel: Arc::clone(&self.fetcher.tunnel),
+                    events: self.events.clone(),
+                };
+                RunningFetch { fetch, _task: owned_task(direct.run()) }
+            });
         }
     }
+}
 
-    async fn open(&self, node: &str, addr: SocketAddr) -> Result<ResultStream, ConnectError> {
-        let own = self.session.certificate.borrow().clone();
-        let mut stream = ResultStream::open(&self.dialer, &own, node, addr).await?;
-        self.plane.set_node_results(node, stream.receive().await?);
-        Ok(stream)
-    }
-
-    async fn receive(
-        &self,
-        node: &str,
-        stream: &mut ResultStream,
-    ) -> Result<Infallible, ConnectError> {
-        loop {
-            self.plane.set_node_results(node, stream.receive().await?);
-        }
-    }
-
-    async fn poll(&self, node: &str, head_start: Duration) -> Infallible {
-        sleep(head_start).await;
-        tracing::debug!(node, "no stream; polling for readiness results through the tunnel");
-        let mut previous: Option<NodeResults> = None;
-        loop {
-            let fetched = self.tunnel.fetch(node).await;
-            match &fetched {
-                None => self.plane.lose_node_results(node),
-                Some(_) if fetched == previous => {}
-                Some(results) => self.plane.set_node_results(node, results.clone()),
-            }
-            previous = fetched;
-            sleep(POLL_INTERVAL).await;
-        }
-    }
+/// Dropping the result ends the task.
+fn owned_task(work: impl Future<Output = ()> + Send + 'static) -> JoinSet<()> {
+    let mut task = JoinSet::new();
+    task.spawn(boxed(work));
+    task
 }

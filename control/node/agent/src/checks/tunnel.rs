@@ -5,7 +5,7 @@
 use super::pages::{MAX_PAGES, Message, Page, RequestId, cursor};
 use parking_lot::Mutex;
 use shoal_common::tick;
-use shoal_model::checks::NodeResults;
+use shoal_model::checks::ResultReport;
 use shoal_net::{NodeDatagram, NodeSocket, OverlayAddresses};
 use shoal_network::Plane;
 use std::{
@@ -16,47 +16,52 @@ use tokio::{
     time::timeout,
 };
 
-const RESEND_INTERVAL: Duration = Duration::from_millis(250);
-/// A silent node is detected after three seconds, as on a stream.
-const ATTEMPTS: usize = 12;
+/// A silent node is detected as soon as on a stream.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// [`ResultTunnel::fetch`] works while [`ResultTunnel::run`] is running.
 pub(super) struct ResultTunnel {
     plane: Arc<Plane>,
     /// `None` in a process that runs no checks, and so must not respond.
-    own: Option<watch::Receiver<NodeResults>>,
+    own: Option<watch::Receiver<ResultReport>>,
     socket: Mutex<Option<Arc<NodeSocket>>>,
     pending: Mutex<PendingRequests>,
 }
 
 impl ResultTunnel {
-    pub(super) fn new(plane: Arc<Plane>, own: Option<watch::Receiver<NodeResults>>) -> Self {
+    pub(super) fn new(plane: Arc<Plane>, own: Option<watch::Receiver<ResultReport>>) -> Self {
         ResultTunnel { plane, own, socket: Mutex::default(), pending: Mutex::default() }
     }
 
-    /// Returns a node's results, or `None` if it does not respond.
-    pub(super) async fn fetch(&self, node: &str) -> Option<NodeResults> {
+    /// Returns a node's results, or `None` if it does not respond to so many `attempts`.
+    pub(super) async fn fetch(&self, node: &str, attempts: u32) -> Option<ResultReport> {
         let addresses = self.plane.overlay_addresses(node)?;
-        let mut results = NodeResults::new();
+        let mut report = ResultReport::default();
         for _ in 0..MAX_PAGES {
-            let page = self.request(addresses, cursor(&results)).await?;
-            results.extend(page.results);
+            let page = self.request(addresses, cursor(&report.results), attempts).await?;
+            report.results.extend(page.results);
+            report.version = page.version;
             if page.is_last {
-                return Some(results);
+                return Some(report);
             }
         }
         tracing::debug!(node, "ignored a node's readiness results: there are too many");
         None
     }
 
-    async fn request(&self, addresses: OverlayAddresses, after: &str) -> Option<Page> {
+    async fn request(
+        &self,
+        addresses: OverlayAddresses,
+        after: &str,
+        attempts: u32,
+    ) -> Option<Page> {
         let id = RequestId(rand::random());
         let request = Message::ReadinessRequest { id, after: after.to_owned() };
         let mut response = self.pending.lock().add(addresses.peer, id);
-        for _ in 0..ATTEMPTS {
+        for _ in 0..attempts {
             self.send(addresses, &request);
-            if let Ok(page) = timeout(RESEND_INTERVAL, &mut response).await {
+            if let Ok(page) = timeout(RESPONSE_TIMEOUT / attempts, &mut response).await {
                 return page.ok();
             }
         }
@@ -140,7 +145,7 @@ mod tests {
     fn only_the_asked_node_can_respond_and_only_to_the_latest_request() {
         let asked = Ipv4Addr::new(10, 0, 0, 2);
         let other = Ipv4Addr::new(10, 0, 0, 3);
-        let page = || Page::of(&NodeResults::new(), "");
+        let page = || Page::of(&ResultReport::default(), "");
         let mut pending = PendingRequests::default();
         drop(pending.add(asked, RequestId(1)));
         let mut response = pending.add(asked, RequestId(2));

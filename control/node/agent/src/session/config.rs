@@ -194,7 +194,7 @@ impl SessionConfig {
     }
 
     /// The address to connect to for a manager, which may be this node itself.
-    pub(super) fn dialed_addr(&self, manager: SocketAddr) -> SocketAddr {
+    pub(crate) fn dialed_addr(&self, manager: SocketAddr) -> SocketAddr {
         let is_manager = self.certificate.borrow().identity().role == Role::Manager;
         let own = self.own_manager.filter(|(advertised, _)| is_manager && *advertised == manager);
         own.map_or(manager, |(_, local)| local)

@@ -121,3 +121,17 @@ fn a_check_that_hangs_or_flaps_is_a_problem() {
         assert_eq!(faults(&known), [Fault::CheckUnstable]);
     }
 }
+
+#[test]
+fn results_are_most_urgent_while_a_database_has_no_single_current_primary() {
+    let mut table = database();
+    table.peers[0].drain_addr = Some(([192, 0, 2, 2], 2377).into());
+    let urgency = |known: &KnownResults| known.needs(&table, "n1").peers["n2"].urgency;
+    assert_eq!(urgency(&known(PRIMARY, REPLICA)), Urgency::Replica);
+    assert_eq!(urgency(&known(PRIMARY, PRIMARY)), Urgency::Contender);
+    assert_eq!(urgency(&known(REPLICA, REPLICA)), Urgency::Contender);
+    let mut known = known(REPLICA, PRIMARY);
+    assert_eq!(urgency(&known), Urgency::Primary);
+    known.handle_update("n2", ResultUpdate { report: None, is_current: false });
+    assert_eq!(urgency(&known), Urgency::Contender);
+}

@@ -1,7 +1,7 @@
 //! Applies the results of readiness checks to the data plane.
 use super::{DesiredState, Plane, PlanePaths};
 use crate::{
-    checks::{KnownResults, checked, unserved},
+    checks::{CheckingNodes, KnownResults, ResultUpdate, unserved},
     groups::Pool,
     tables::addresses,
 };
@@ -10,25 +10,23 @@ use shoal_common::{Durability, JsonFile, OnDamage, boxed, replace_file, spawn_bl
 use shoal_links::{Connected, NetNs, Transport, destroy_sockets};
 use shoal_model::{
     NodeHealth, NodeTable,
-    checks::{CheckKind, CheckProblem, CheckResult, NodeResults},
+    checks::{CheckKind, CheckProblem, CheckResult, NodeResults, ResultReport, ResultVersion},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, SocketAddr},
+    net::IpAddr,
     path::PathBuf,
     sync::Arc,
+    time::UNIX_EPOCH,
 };
 use tokio::sync::watch;
-
-/// The control addresses of the other nodes that run checked tasks, by node ID.
-pub type CheckingNodes = BTreeMap<String, SocketAddr>;
 
 /// The data plane's part in readiness checks.
 pub(super) struct CheckState {
     known: KnownResults,
     /// Passes `known` to the next daemon or supervisor, which would otherwise withdraw every task.
     file: PathBuf,
-    own: watch::Sender<NodeResults>,
+    own: watch::Sender<ResultReport>,
     nodes: watch::Sender<CheckingNodes>,
     unserved: watch::Sender<BTreeSet<String>>,
 }
@@ -38,7 +36,8 @@ impl CheckState {
         let file = paths.netns.with_file_name("readiness.json");
         let known: KnownResults =
             JsonFile::new(&file, OnDamage::Ignore).read()?.unwrap_or_default();
-        let own = watch::Sender::new(known.of_node(node));
+        let version = next_version(known.version_of(node));
+        let own = watch::Sender::new(ResultReport { version, results: known.of_node(node) });
         Ok(CheckState {
             known,
             file,
@@ -67,13 +66,17 @@ impl CheckState {
     }
 }
 
+/// Follows the clock, because a reboot loses the saved version. If the clock was also set back,
+/// other nodes accept the lower version once they have fetched it directly.
+fn next_version(previous: ResultVersion) -> ResultVersion {
+    let micros = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_micros() as u64);
+    ResultVersion(micros.max(previous.0.saturating_add(1)))
+}
+
 impl DesiredState {
     /// Returns a manager's table with the known results, and notes whose results it needs.
     pub(super) fn with_check_results(&self, table: &NodeTable) -> NodeTable {
-        let tasks = checked(table).flat_map(|service| &service.tasks).filter(|task| !task.ended);
-        let nodes = CheckingNodes::from_iter(tasks.filter_map(|task| {
-            Some((task.node_id.clone(), table.peers.get(&task.node_id)?.drain_addr?))
-        }));
+        let nodes = self.checks.known.needs(table, &self.node.node_id);
         if *self.checks.nodes.borrow() != nodes {
             self.checks.nodes.send_replace(nodes);
         }
@@ -83,7 +86,7 @@ impl DesiredState {
 
 impl Plane {
     /// Follows the results of this node's own tasks.
-    pub fn own_check_results(&self) -> watch::Receiver<NodeResults> {
+    pub fn own_check_results(&self) -> watch::Receiver<ResultReport> {
         self.desired.lock().checks.own.subscribe()
     }
 
@@ -114,24 +117,23 @@ impl Plane {
 
     /// Removes the results of a local task that is no longer checked.
     pub fn forget_check_results(&self, task: &str) {
-        if self.own_check_results().borrow().contains_key(task) {
+        if self.own_check_results().borrow().results.contains_key(task) {
             self.change_own_results(|own| _ = own.remove(task));
         }
     }
 
-    /// Replaces another node's results.
-    pub fn set_node_results(&self, node: &str, results: NodeResults) {
-        let mut desired = self.desired.lock();
-        desired.checks.known.handle_results(node, results);
-        self.apply_results(desired);
+    /// The version of another node's known results, which an earlier daemon may have saved.
+    pub fn result_version(&self, node: &str) -> ResultVersion {
+        self.desired.lock().checks.known.version_of(node)
     }
 
-    /// Notes that another node's results no longer arrive.
-    pub fn lose_node_results(&self, node: &str) {
+    /// Applies changes of other nodes' results, by node ID, in one update of the table.
+    pub fn update_node_results(&self, updates: BTreeMap<String, ResultUpdate>) {
         let mut desired = self.desired.lock();
-        if desired.checks.known.handle_silence(node) {
-            self.apply_results(desired);
+        for (node, update) in updates {
+            desired.checks.known.handle_update(&node, update);
         }
+        self.apply_results(desired);
     }
 
     /// Drops the results of nodes that are neither needed nor followed. An open stream would not
@@ -144,7 +146,7 @@ impl Plane {
         }
         let needed = desired.checks.nodes.borrow();
         desired.checks.known.retain_nodes(|node| {
-            node == desired.node.node_id || needed.contains_key(node) || is_followed(node)
+            node == desired.node.node_id || needed.peers.contains_key(node) || is_followed(node)
         });
     }
 
@@ -184,10 +186,11 @@ impl Plane {
         let mut desired = self.desired.lock();
         let node = desired.node.node_id.clone();
         let mut own = desired.checks.own.borrow().clone();
-        change(&mut own);
-        own.retain(|task, _| desired.local.contains_key(task));
+        own.version = next_version(own.version);
+        change(&mut own.results);
+        own.results.retain(|task, _| desired.local.contains_key(task));
         desired.checks.own.send_replace(own.clone());
-        desired.checks.known.handle_results(&node, own);
+        desired.checks.known.handle_report(&node, own);
         self.apply_results(desired);
     }
 
@@ -199,7 +202,7 @@ impl Plane {
             // No results are safer than outdated ones.
             let _ = std::fs::remove_file(&desired.checks.file);
         }
-        let table = desired.checks.apply_to(&before);
+        let table = desired.with_check_results(&before);
         if table != *before {
             desired.table = Arc::new(table);
             drop(desired);
