@@ -1,7 +1,8 @@
 //! Engines that reach each other only through a relay or over a byte stream.
 
-use crate::support::{MTU, Net, Node, config, eventually, run, spawn_in, transfer};
-use shoal_overlay::{Engine, PathKind, PathOptions, Peer, UserspaceEngine};
+use crate::support::{MTU, Net, Node, WORKERS, config, eventually, run, spawn_in, transfer};
+use shoal_overlay::{Engine, PathKind, PathOptions, Peer, PrivateKey, UserspaceEngine};
+use shoal_test_support::PATIENCE;
 use std::{
     net::{IpAddr, SocketAddr, UdpSocket},
     sync::Arc,
@@ -21,8 +22,28 @@ fn peers_of(node: &Node, nodes: &[Node]) -> Vec<Peer> {
     nodes.iter().filter(|other| other.number != node.number).map(peer).collect()
 }
 
+/// Adds peers without addresses, so many that the engine works on demand.
+fn many_peers_of(node: &Node, nodes: &[Node]) -> Vec<Peer> {
+    let absent = |_| Peer {
+        public_key: PrivateKey::generate().public_key(),
+        endpoint: None,
+        allowed_ips: Vec::new(),
+        overlay_addresses: None,
+        ..node.as_known(node)
+    };
+    peers_of(node, nodes).into_iter().chain((0..10).map(absent)).collect()
+}
+
 /// Starts nodes of which the last drops the datagrams that match this nftables expression.
 fn start<const N: usize>(net: &Net, blocked: &str) -> [Node; N] {
+    start_with(net, blocked, peers_of)
+}
+
+fn start_with<const N: usize>(
+    net: &Net,
+    blocked: &str,
+    peers_of: fn(&Node, &[Node]) -> Vec<Peer>,
+) -> [Node; N] {
     let chain = format!("chain c {{ type filter hook input priority 0 ; {blocked} drop ; }}");
     run(&format!("ip netns exec {} nft table ip t {{ {chain} ; }}", net.node(N - 1)));
     let nodes: [Node; N] = std::array::from_fn(|number| Node::start(net, number));
@@ -81,6 +102,37 @@ fn traffic_moves_to_another_relay_and_the_first_counts_what_it_denies() {
         assert_eq!(relay(), Some(on.overlay4()));
     }
     assert!(second.drops("relay_denied") > 0);
+}
+
+#[test]
+fn among_many_peers_the_first_packet_waits_for_a_relay_and_sessions_survive_a_handover() {
+    let net = Net::new(3);
+    let mut nodes: [Node; 3] = start_with(&net, &from(1), many_peers_of);
+    let [manager, a, b] = &nodes;
+    eventually("sessions with the anchor", || {
+        [a, b].iter().all(|node| manager.status_of(node).handshakes > 0)
+    });
+    let to = SocketAddr::new(b.overlay4(), 7);
+    let server = spawn_in(&b.namespace, move || UdpSocket::bind(to)).join().unwrap().unwrap();
+    server.set_read_timeout(Some(PATIENCE)).unwrap();
+    let send = move || UdpSocket::bind("0.0.0.0:0")?.send_to(b"first", to);
+    spawn_in(&a.namespace, send).join().unwrap().unwrap();
+    assert_eq!(server.recv(&mut [0; 10]).unwrap(), 5);
+    eventually("sustained traffic uses all workers", || {
+        transfer_both_ways(a, manager);
+        a.status_of(manager).workers == usize::from(WORKERS)
+    });
+
+    let state = a.engine.hand_over().unwrap();
+    let config = config(&a.key);
+    let new = spawn_in(&a.namespace, || UserspaceEngine::take_over(config, state).unwrap());
+    let new = new.join().unwrap();
+    new.set_peers(many_peers_of(a, &nodes)).unwrap();
+    eventually("the sessions of the new engine", || new.is_ready());
+    a.engine.pause().unwrap();
+    new.resume().unwrap();
+    nodes[1].engine = new;
+    transfer_both_ways(&nodes[2], &nodes[1]);
 }
 
 #[test]
