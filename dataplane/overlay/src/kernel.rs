@@ -8,10 +8,12 @@ mod changes;
 mod device;
 mod echo_socket;
 mod monitor;
+mod peer;
+mod watch;
 
 use crate::{
-    Engine, EngineConfig, EngineStatus, OverlayError, Peer, engine::check_mtu, peers::validation,
-    worker::tun::is_valid_name,
+    Engine, EngineConfig, EngineStatus, OverlayError, OwnTraffic, Peer, engine::check_mtu,
+    peers::validation, worker::tun::is_valid_name,
 };
 use monitor::Monitor;
 use std::{
@@ -26,7 +28,9 @@ enum Request {
     SetMtu(u16, SyncSender<()>),
     Status(SyncSender<EngineStatus>),
     Unresponsive(SyncSender<Vec<[u8; 32]>>),
-    ProbePaths(SyncSender<()>),
+    OwnTraffic(SyncSender<OwnTraffic>),
+    /// To the peers with these keys, or to all.
+    ProbePaths(Option<Vec<[u8; 32]>>, SyncSender<()>),
     /// The engine ends.
     RemoveDevice(SyncSender<()>),
     /// The engine ends, and its device stays.
@@ -133,8 +137,17 @@ impl Engine for KernelEngine {
     }
 
     fn probe_paths(&self) -> Result<(), OverlayError> {
-        let reply = self.call(Request::ProbePaths);
+        let reply = self.call(|reply| Request::ProbePaths(None, reply));
         reply.ok_or_else(|| OverlayError::Stopped(self.device.clone()))
+    }
+
+    fn probe_paths_to(&self, keys: &[[u8; 32]]) -> Result<(), OverlayError> {
+        let reply = self.call(|reply| Request::ProbePaths(Some(keys.to_vec()), reply));
+        reply.ok_or_else(|| OverlayError::Stopped(self.device.clone()))
+    }
+
+    fn own_traffic(&self) -> OwnTraffic {
+        self.call(Request::OwnTraffic).unwrap_or_default()
     }
 
     fn public_key(&self) -> [u8; 32] {

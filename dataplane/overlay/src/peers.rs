@@ -13,7 +13,7 @@ pub(crate) mod routes;
 mod schedule;
 pub(crate) mod session;
 pub(crate) mod set;
-mod survey;
+pub(crate) mod survey;
 mod timers;
 pub(crate) mod validation;
 

@@ -95,18 +95,6 @@ impl Liveness {
         *self = Liveness::default();
     }
 
-    /// `late`: the calling thread was delayed and may not have read the peer's response yet.
-    /// `round_trip`: that of the path, if it was measured.
-    pub(crate) fn check(
-        &mut self,
-        now: Instant,
-        late: bool,
-        round_trip: Option<Duration>,
-    ) -> LivenessCheck {
-        let patience = Patience { is_late: late, round_trip, slowdown: 1, is_first_contact: false };
-        self.check_within(now, patience, |_| true)
-    }
-
     /// `may_send` is asked before each request. The time for which it withholds one does not count
     /// against the peer.
     pub(crate) fn check_within(
@@ -179,6 +167,19 @@ impl Liveness {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Liveness {
+        fn check(
+            &mut self,
+            now: Instant,
+            late: bool,
+            round_trip: Option<Duration>,
+        ) -> LivenessCheck {
+            let patience =
+                Patience { is_late: late, round_trip, slowdown: 1, is_first_contact: false };
+            self.check_within(now, patience, |_| true)
+        }
+    }
 
     /// Checks every [`CHECK_INTERVAL`] for so many milliseconds. Returns the times of the echo
     /// requests and of the changes.

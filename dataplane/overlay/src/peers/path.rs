@@ -177,11 +177,6 @@ impl PathProber {
         self.failures = self.failures.min(1);
     }
 
-    /// Starts a full measurement.
-    pub(crate) fn start(&mut self, now: Instant) {
-        self.start_with(Depth::Full, now);
-    }
-
     /// Starts a measurement: now, or after the one in progress.
     pub(crate) fn start_with(&mut self, depth: Depth, now: Instant) {
         if self.measurement.as_ref().is_some_and(|measurement| measurement.ticks > 0) {
@@ -238,16 +233,6 @@ impl PathProber {
         if is_due || self.retry_at().is_some_and(|retry| now >= retry) {
             self.start_with(depth, now);
         }
-    }
-
-    /// Starts a full measurement if one is due, and [advances](Self::advance).
-    pub(crate) fn tick(
-        &mut self,
-        used: bool,
-        now: Instant,
-    ) -> (Vec<ProbeRequest>, Option<Instant>) {
-        self.start_if_due(Depth::Full, used, now);
-        self.advance(used, now)
     }
 
     /// Call it every 250 ms, or less often to stretch the timeouts. Returns the probes to be sent

@@ -14,7 +14,7 @@ const ROTATION_PAUSE: Duration = Duration::from_secs(14);
 const CHECKS_PER_TICK: usize = 4;
 
 #[derive(Default)]
-pub(super) struct Survey {
+pub(crate) struct Survey {
     /// Empty if there is no rotation.
     peers: Vec<u32>,
     position: usize,
@@ -28,17 +28,17 @@ pub(super) struct Survey {
 
 impl Survey {
     /// `seed` differs between nodes, so that they do not all visit the same peer at once.
-    pub(super) fn new(seed: u16) -> Survey {
+    pub(crate) fn new(seed: u16) -> Survey {
         Survey { position: seed.into(), ..Survey::default() }
     }
 
-    pub(super) fn set_rotation(&mut self, mut peers: Vec<u32>) {
+    pub(crate) fn set_rotation(&mut self, mut peers: Vec<u32>) {
         peers.sort_unstable();
         self.failed.retain(|peer| peers.binary_search(peer).is_ok());
         self.peers = peers;
     }
 
-    pub(super) fn set_failed(&mut self, peer: u32, has_failed: bool) {
+    pub(crate) fn set_failed(&mut self, peer: u32, has_failed: bool) {
         if has_failed {
             self.failed.insert(peer);
         } else {
@@ -47,7 +47,7 @@ impl Survey {
     }
 
     /// Queues the peers that are not queued yet.
-    pub(super) fn add_checks(&mut self, mut peers: Vec<u32>) {
+    pub(crate) fn add_checks(&mut self, mut peers: Vec<u32>) {
         let queued = BTreeSet::from_iter(self.checks.iter().copied());
         peers.retain(|peer| !queued.contains(peer));
         let first = self.position % peers.len().max(1);
@@ -55,12 +55,12 @@ impl Survey {
         self.checks.extend(peers);
     }
 
-    pub(super) fn has_checks(&self) -> bool {
+    pub(crate) fn has_checks(&self) -> bool {
         !self.checks.is_empty()
     }
 
     /// The peers whose checks begin in this tick.
-    pub(super) fn poll_checks(&mut self, budget: &Budget, now: Instant) -> Vec<u32> {
+    pub(crate) fn poll_checks(&mut self, budget: &Budget, now: Instant) -> Vec<u32> {
         if budget.ready_at(Priority::Upkeep, now) > now {
             return Vec::new();
         }
@@ -69,7 +69,7 @@ impl Survey {
     }
 
     /// The peer whose turn in the rotation has come.
-    pub(super) fn poll_rotation(&mut self, budget: &Budget, now: Instant) -> Option<u32> {
+    pub(crate) fn poll_rotation(&mut self, budget: &Budget, now: Instant) -> Option<u32> {
         if self.peers.is_empty() {
             self.next_visit = None;
             return None;
@@ -95,7 +95,7 @@ impl Survey {
         Some(self.peers[self.position % self.peers.len()])
     }
 
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.next_visit
     }
 }

@@ -25,6 +25,19 @@ fn measure(path: &mut PathProber, path_mtu: usize, one_lost_in: u32) -> u32 {
     panic!("no end: {path:?}");
 }
 
+impl PathProber {
+    /// Starts a full measurement.
+    fn start(&mut self, now: Instant) {
+        self.start_with(Depth::Full, now);
+    }
+
+    /// Starts a full measurement if one is due, and [advances](Self::advance).
+    fn tick(&mut self, used: bool, now: Instant) -> (Vec<ProbeRequest>, Option<Instant>) {
+        self.start_if_due(Depth::Full, used, now);
+        self.advance(used, now)
+    }
+}
+
 #[test]
 fn a_path_without_loss_is_measured_in_seven_ticks() {
     let mut path = PathProber::new(1_420);
