@@ -47,6 +47,9 @@ impl Budget {
     pub const PACKETS_PER_SECOND: u32 = 200;
     /// An unused budget saves up for this long, so a small cluster never waits for it.
     pub const BURST: Duration = Duration::from_secs(2);
+    /// Debt beyond this is forgiven. A backlog of replies would otherwise silence the node for long
+    /// after an overload.
+    const MAX_DEBT: Duration = Duration::from_secs(4);
     /// A larger slowdown counts as this.
     pub const MAX_SLOWDOWN: u32 = 16;
 
@@ -78,6 +81,7 @@ impl Budget {
         let elapsed = now.saturating_duration_since(self.started);
         self.paid_until.fetch_max(elapsed.as_nanos() as u64, Relaxed);
         self.paid_until.fetch_add(cost.as_nanos() as u64, Relaxed);
+        self.paid_until.fetch_min((elapsed + Budget::MAX_DEBT).as_nanos() as u64, Relaxed);
         self.sent.fetch_add(packets.into(), Relaxed);
     }
 
@@ -131,6 +135,14 @@ mod tests {
 
         let ready = budget.ready_at(Priority::Waiting, now);
         assert_eq!(rising.map(|priority| drain(&budget, priority, ready)), [0, 0, 1]);
+    }
+
+    #[test]
+    fn packets_that_could_not_wait_delay_others_only_briefly() {
+        let now = Instant::now();
+        let budget = Budget::new(now);
+        budget.charge(100_000, now);
+        assert_eq!(budget.ready_at(Priority::Waiting, now), now + Duration::from_secs(2));
     }
 
     #[test]

@@ -211,9 +211,14 @@ fn only_sustained_traffic_asks_for_the_peers_workers() {
 #[test]
 fn packets_wait_for_the_budget_and_their_peers_stay_responsive() {
     let mut star = Star::new(20);
-    star.nodes[HUB].peers.node.budget.charge(20 * Budget::PACKETS_PER_SECOND, Instant::now());
+    let budget = Arc::clone(&star.nodes[HUB].peers.node.budget);
+    let exhaust = || budget.charge(20 * Budget::PACKETS_PER_SECOND, Instant::now());
+    exhaust();
     (1..=20).for_each(|peer| star.send(HUB, peer, 100));
-    star.pass(8);
+    for _ in 0..8 {
+        star.pass(1);
+        exhaust();
+    }
     assert_eq!(star.count(|peer| peer.tx_packets > 0 || peer.unresponsive || peer.unanswered), 0);
     star.pass(12);
     assert_eq!(star.delivered, 20);
