@@ -47,7 +47,8 @@ impl Health {
     }
 
     pub(crate) fn handle_timer_delay(&mut self, delay: Duration) {
-        self.late_timers += usize::from(delay >= LATE);
+        // A long delay counts several times, since few of them fit into the window.
+        self.late_timers += delay.div_duration_f64(LATE) as usize;
     }
 
     /// Adjusts the budget's slowdown.
