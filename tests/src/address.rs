@@ -17,7 +17,7 @@ pub(crate) const ROUTER: u8 = 254;
 /// The last byte of the first host's address on each segment. Further hosts follow.
 const FIRST_HOST: u8 = 11;
 /// Maximum number of hosts on a segment. One more would get the router's address.
-pub(crate) const MAX_HOSTS: usize = 200;
+pub const MAX_HOSTS: usize = 200;
 
 impl Segment {
     /// Returns the IPv4 address that ends in `last`. Its prefix is a /24.

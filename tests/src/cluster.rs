@@ -151,6 +151,14 @@ impl Cluster {
         Arc::clone(&self.guardian)
     }
 
+    /// Returns a name for a top-level control group, which is removed with the cluster.
+    pub fn reserve_cgroup(&self, purpose: &str) -> anyhow::Result<String> {
+        let cluster = self.directory.file_name().context("the cluster's directory has no name")?;
+        let name = format!("{}-{purpose}", cluster.display());
+        self.guardian.add(&format!("cgroup {name}"))?;
+        Ok(name)
+    }
+
     /// Powers off these nodes and boots them. Only the contents of their disks survive. Then starts
     /// all their daemons at once.
     pub fn reboot(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
@@ -232,6 +240,11 @@ impl Cluster {
     /// Reconnects a node to the network.
     pub fn heal(&self, index: usize) -> anyhow::Result<()> {
         self.wire.set(&self.nodes[index], true)
+    }
+
+    /// Turns the nodes' switch off or on. Their own links stay up.
+    pub fn set_switch(&self, on: bool) -> anyhow::Result<()> {
+        self.wire.set_bridge(on)
     }
 
     /// Makes a node's link silently drop packets longer than `mtu` bytes. The default is 1,500.

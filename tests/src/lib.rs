@@ -41,7 +41,7 @@ mod two_sites;
 pub mod usage;
 mod wire;
 
-pub use address::{Segment, address};
+pub use address::{MAX_HOSTS, Segment, address};
 pub use agents::{Agents, Progress, keep_to_managers_processors};
 pub use capture::{Capture, Recording};
 pub use churn::{Churn, EchoServer, Ending, echo, repeated_syns};

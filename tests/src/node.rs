@@ -17,6 +17,7 @@ use std::{
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    time::Duration,
 };
 
 /// Address of the daemon's metrics, in the node's own network.
@@ -156,6 +157,11 @@ impl Node {
         self.start(self.daemon_command_of(program))
     }
 
+    /// The same without debug logs and with another timeout, for many daemons that start at once.
+    pub fn start_daemon_within(&self, program: &Path, timeout: Duration) -> anyhow::Result<()> {
+        self.spawn(self.daemon_command_of(program), timeout)
+    }
+
     /// Stops the daemon and starts another program file, like an upgrade.
     pub fn upgrade_daemon(&self, program: &Path) -> anyhow::Result<()> {
         self.upgrade_daemon_with(program, &[])
@@ -174,10 +180,10 @@ impl Node {
         if program::is_test() {
             command.arg("--debug");
         }
-        self.spawn(command)
+        self.spawn(command, patiently())
     }
 
-    fn spawn(&self, mut command: Command) -> anyhow::Result<()> {
+    fn spawn(&self, mut command: Command, timeout: Duration) -> anyhow::Result<()> {
         fs::create_dir_all(self.directory.join("run"))?;
         let path = self.log_path();
         let log = fs::OpenOptions::new().create(true).append(true).open(&path)?;
@@ -189,7 +195,7 @@ impl Node {
             .spawn()
             .context("cannot start the daemon")?;
         *self.daemon() = Some(child);
-        let ended = wait_for(&format!("the API of {}", self.name()), patiently(), || {
+        let ended = wait_for(&format!("the API of {}", self.name()), timeout, || {
             if let Some(status) = self.daemon().as_mut().and_then(|d| d.try_wait().transpose()) {
                 return Ok(Some(status?));
             }

@@ -82,6 +82,15 @@ impl Wire {
             .with_context(|| format!("cannot set the link of {} {state}", host.name()))
     }
 
+    /// Stops or resumes all traffic on the nodes' segment.
+    pub(crate) fn set_bridge(&self, up: bool) -> anyhow::Result<()> {
+        let state = if up { "up" } else { "down" };
+        self.host.script(&format!(
+            "echo 1 >/proc/sys/net/ipv6/conf/{BRIDGE}/keep_addr_on_down\n\
+             ip link set {BRIDGE} {state}"
+        ))
+    }
+
     /// Makes a host's link silently drop packets longer than `mtu` bytes.
     pub(crate) fn narrow(&self, host: &Host, mtu: u32) -> anyhow::Result<()> {
         self.host

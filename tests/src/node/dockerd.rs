@@ -23,7 +23,7 @@ impl Node {
         let mut command = self.dockerd_command(programs);
         command.arg("--host").arg(self.docker_host()).args(["--host", DOCKER_SOCKET]);
         command.args(arguments);
-        self.spawn(command)
+        self.spawn(command, patiently())
     }
 
     /// Starts Docker's own daemon in addition to Shoal's, and waits until it answers. Returns its
