@@ -36,8 +36,8 @@ pub(crate) fn bench(
         "only `kernel nodes`, `scale`, `change` and `databases` take --earlier"
     );
     ensure!(
-        prebuilt.is_none() || ["footprint", "databases", "dns", "runtime"].contains(&name),
-        "only `footprint`, `databases`, `dns` and `runtime` take --program"
+        prebuilt.is_none() || ["footprint", "databases", "dns", "nodes", "runtime"].contains(&name),
+        "only `footprint`, `databases`, `dns`, `nodes` and `runtime` take --program"
     );
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.

@@ -169,14 +169,15 @@ enum Task {
         /// requests between services, `kernel` compares every path with the kernel's own, `change`
         /// measures what one more task costs a node, `failover` standby copies and floating addresses,
         /// `tokens` a list with a token, `footprint` what an idle node costs,
-        /// `databases` readiness checks and waiting connections,
+        /// `databases` readiness checks and waiting connections, `nodes` many real daemons,
         /// `egress` traffic to the outside with a list of allowed names
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
         /// `throughput`, `links`, `latency`, `peers` or `nat`, of `runtime` `pull`, `spread`, `start`,
         /// `bundle`, `run`, `memory`, `move`, `build`, `project`, `update` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
-        /// `apps`, `nodes`, `rates` or `syns`, of `databases` `queries`, `switchover`, `wake` or `connect`
+        /// `apps`, `nodes`, `rates` or `syns`, of `databases` `queries`, `switchover`, `wake` or `connect`.
+        /// For the benchmark `nodes`, the number of nodes: 4 to 200, by default 100
         part: Option<String>,
         /// Also write the results to this file
         #[arg(long, value_name = "FILE")]
@@ -200,7 +201,7 @@ enum Task {
         /// or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
-        /// Of `footprint`, `databases`, `dns` or `runtime`: measure this program instead of building one
+        /// Of `footprint`, `databases`, `dns`, `nodes` or `runtime`: measure this program instead of building one
         #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,
     },

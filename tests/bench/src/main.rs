@@ -12,6 +12,7 @@ mod http;
 mod kernel;
 mod lb;
 mod mesh;
+mod nodes;
 mod overlay;
 mod placement;
 mod runtime;
@@ -20,7 +21,7 @@ mod tokens;
 mod traffic;
 mod vip;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::{Parser, Subcommand};
 use shoal_tests::{report, usage};
 use std::{
@@ -109,6 +110,8 @@ enum Bench {
     /// Make the requests that the benchmark orders; runs in the container
     #[command(hide = true)]
     MeshCaller,
+    /// An operator's steps and outages on many real daemons, compared with a smaller cluster
+    Nodes(nodes::Options),
     /// The overlay engine compared with other WireGuards, with the same one at both ends
     Overlay {
         /// Run only this part
@@ -205,6 +208,7 @@ fn run(options: Options) -> anyhow::Result<()> {
     }
     // Afterwards the load would be the benchmark's own. Parts that run in containers do not need it.
     let machine = report::machine();
+    let mut failed_steps = Vec::new();
     let rows = match options.bench {
         Bench::Vip => vip::run(options.quick)?,
         Bench::Control { part } => control::run(part, options.quick)?,
@@ -223,6 +227,11 @@ fn run(options: Options) -> anyhow::Result<()> {
             return mesh::serve(slot, Duration::from_millis(delay_ms));
         }
         Bench::MeshCaller => return mesh::call(),
+        Bench::Nodes(chosen) => {
+            let results = nodes::run(&chosen, options.quick)?;
+            failed_steps = results.failed_steps;
+            results.rows
+        }
         Bench::Overlay { part } => overlay::run(part, options.quick)?,
         Bench::Runtime { part } => runtime::run(part, options.quick)?,
         Bench::Scale { nodes, tasks, managers } => {
@@ -266,6 +275,7 @@ fn run(options: Options) -> anyhow::Result<()> {
     if let Some(path) = options.json {
         std::fs::write(path, report::json(&machine, &rows)?)?;
     }
+    ensure!(failed_steps.is_empty(), "these steps failed: {}", failed_steps.join("; "));
     match rows.iter().filter(|row| !row.holds()).count() {
         missed if options.check && missed > 0 => bail!("{missed} of {} aims missed", rows.len()),
         _ => Ok(()),

@@ -33,7 +33,7 @@ pub(super) fn segments(pids: [u32; 2]) -> anyhow::Result<[f64; 3]> {
 }
 
 /// In these files a line of values follows each line of names.
-fn counter(pid: u32, file: &str, name: &str) -> anyhow::Result<f64> {
+pub(crate) fn counter(pid: u32, file: &str, name: &str) -> anyhow::Result<f64> {
     let text = fs::read_to_string(format!("/proc/{pid}/net/{file}"))?;
     let lines = text.lines().zip(text.lines().skip(1));
     let mut all = lines.flat_map(|(names, values)| names.split(' ').zip(values.split(' ')));
