@@ -55,7 +55,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: ["version,packages", long, timing, mixed, demo, small, cluster]
+        steps: ["version,packages", long, timing, mixed, nodes, demo, small, cluster]
     uses: ./.github/workflows/release-check.yml
     with:
       steps: ${{ matrix.steps }}

@@ -60,6 +60,8 @@ enum Step {
     Macos,
     /// Clusters with nodes of both versions
     Mixed,
+    /// An operator's steps and outages on a hundred real daemons
+    Nodes,
     /// The tests that depend on the kernel, on the oldest supported one
     Kernel,
     /// The demo on that kernel
@@ -129,6 +131,7 @@ fn arguments(step: Step, options: &Options, program: Option<&Path>) -> Option<Ve
         Step::Mixed => {
             (&["test", "--clusters=1", "--filter", "upgrade", "--earlier", earlier], program, None)
         }
+        Step::Nodes => (&["bench", "nodes", "100"], program, None),
         Step::Kernel => (&["vm", "--kernel", KERNEL], None, None),
         Step::Demo => (&["vm", "--kernel", KERNEL, "--demo"], program, None),
         Step::Small => (&["vm", "--kernel", KERNEL, "--host", "--small"], program, None),
@@ -229,6 +232,7 @@ mod tests {
             "package --arch arm64 --tarball",
             "macos",
             "test --clusters=1 --filter upgrade --earlier last-release --program=FILE",
+            "bench nodes 100 --program=FILE",
             "vm --kernel 6.1",
             "vm --kernel 6.1 --demo --program=FILE",
             "vm --kernel 6.1 --host --small --program=FILE",
