@@ -6,6 +6,23 @@ use std::{cell::Cell, ffi::c_int, time::Duration};
 thread_local! {
     /// By how much this thread's clocks are ahead.
     static AHEAD: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// While this thread's clocks are stopped: the first readings of the real-time clock and the
+    /// monotonic one, whose ids are 0 and 1.
+    static STOPPED: Cell<Option<[Option<libc::timespec>; 2]>> = const { Cell::new(None) };
+}
+
+/// While it exists, this thread's clocks move only by [`advance`].
+pub(crate) struct Stopped(());
+
+pub(crate) fn stop() -> Stopped {
+    STOPPED.set(Some([None; 2]));
+    Stopped(())
+}
+
+impl Drop for Stopped {
+    fn drop(&mut self) {
+        STOPPED.set(None);
+    }
 }
 
 /// Sets all clocks of this thread forward.
@@ -22,9 +39,15 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
     // SAFETY: the caller's promise is the one the kernel needs.
     let result = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) } as c_int;
     let ahead = AHEAD.get();
-    if result == 0 && !ahead.is_zero() {
+    if result == 0 {
         // SAFETY: the kernel has just written there.
         let time = unsafe { &mut *time };
+        if let Some(mut readings) = STOPPED.get()
+            && let Some(reading) = readings.get_mut(clock as usize)
+        {
+            *time = *reading.get_or_insert(*time);
+            STOPPED.set(Some(readings));
+        }
         let nanos = time.tv_nsec + i64::from(ahead.subsec_nanos());
         time.tv_sec += ahead.as_secs() as i64 + nanos / 1_000_000_000;
         time.tv_nsec = nanos % 1_000_000_000;

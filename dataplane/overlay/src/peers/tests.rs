@@ -2,6 +2,7 @@
 
 mod day;
 mod many;
+mod storm;
 mod waiver;
 
 use super::*;
