@@ -100,13 +100,14 @@ impl DataPath {
                         false => icmp_error::too_long,
                     };
                     let (mut error, checksums) = (None, session.checksums(now));
+                    let segment_limit = session.segment_limit(mtu);
                     let send = |segment: &[u8]| {
                         if segment.len() > mtu && reports_errors && error.is_none() {
                             error = too_long(segment, mtu);
                         }
                         session.send_packet(segment, mtu, out, drops, now);
                     };
-                    let split = segment::split(&vnet, packet, mtu, checksums, send);
+                    let split = segment::split(&vnet, packet, segment_limit, checksums, send);
                     if let Some(error) = error {
                         self.icmp_errors_left -= 1;
                         let header = IoSlice::new(&[0; TUNNEL_LEN][..tun.vnet_len()]);

@@ -22,6 +22,8 @@ use std::{
 const IDLE_AFTER: Duration = Duration::from_secs(20);
 /// Packets without such a pause from which traffic is sustained.
 const SUSTAINED: u32 = 100;
+/// Nearly every path carries this size (RFC 8899, 5.1.2: BASE_PLPMTU).
+const BASE_MTU: usize = 1_200;
 /// How often traffic is reported to the first worker, and by it to the finder.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(4);
 
@@ -78,6 +80,13 @@ impl Demand {
 impl PeerSession {
     pub(crate) fn set_among_few(&mut self, is_among_few: bool) {
         self.demand.is_among_few = is_among_few;
+    }
+
+    /// The size into which TCP's batches are split. Traffic precedes a measurement on demand, and a
+    /// narrow path that drops fragments would stall it until then.
+    pub(crate) fn segment_limit(&self, mtu: usize) -> usize {
+        let is_measured_on_demand = !self.demand.is_among_few && self.addresses.is_some();
+        if is_measured_on_demand && self.path_mtu().is_none() { mtu.min(BASE_MTU) } else { mtu }
     }
 
     /// A packet from the peer goes to the kernel.

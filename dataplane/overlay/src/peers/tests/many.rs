@@ -175,6 +175,16 @@ fn idle_peers_get_no_ticks_and_only_the_rotations_packets() {
 }
 
 #[test]
+fn segments_are_short_until_the_path_is_measured() {
+    let limit = |star: &mut Star| star.nodes[HUB].peers.session_of(1).unwrap().segment_limit(1_420);
+    let mut star = Star::new(10).without_rotation();
+    star.send(HUB, 1, 1_000);
+    assert_eq!(limit(&mut star), 1_200);
+    star.pass(2);
+    assert_eq!(limit(&mut star), 1_420);
+}
+
+#[test]
 fn a_short_exchange_needs_no_timer_and_costs_one_handshake() {
     let mut star = Star::new(10).without_rotation();
     star.send(HUB, 1, 100);
