@@ -519,6 +519,10 @@ impl Worker {
         let found = self.poll_or_sleep(&mut room, start);
         *now = Instant::now();
         self.polling.handle_wait(*now - start);
+        // By the clock, since a process that was stopped or frozen wakes without the timer's event.
+        if *now >= next {
+            self.context.peers.handle_timer_delay(*now - next.max(start), *now);
+        }
         // After a signal there are no events: check all sources.
         let Ok(found) = found else { return Some(Ready::ANY) };
         let after_pause = *now - start > MIN_PAUSE;
@@ -531,8 +535,6 @@ impl Worker {
                 ready.messages = true;
             } else if data == Event::Timer as u64 {
                 self.timer.expired();
-                let delay = now.saturating_duration_since(next.max(start));
-                self.context.peers.handle_timer_delay(delay, *now);
                 is_due = true;
             } else if data == Event::Datagram as u64 {
                 // Also after a socket error, which the next call clears.
