@@ -80,7 +80,9 @@ impl Guard<'_> {
         let facts = self.facts;
         let old = &former.record;
         let new = &used.record;
-        if facts.stack.is_rollback && old.data == new.data && facts.is_gone(old) {
+        // A fresh checkout may have taken the place of a removed stack's directory.
+        let is_returning = former.age > 0 && old.is_writable && used.is_of_project();
+        if (facts.stack.is_rollback || is_returning) && old.data == new.data && facts.is_gone(old) {
             return self.check_vanished(used, former, &PathReport::default());
         }
         let is_only_read = !old.is_writable && old.data.host_path().is_some();
@@ -94,12 +96,12 @@ impl Guard<'_> {
         let found = self.report_of(used);
         let subject = format!("{} at {}", new.service, new.target);
         let place = facts.place_of(old);
+        if !had.may_exist() {
+            return self.check_vanished(used, former, &found);
+        }
         if self.may_leave(old) {
             return self
                 .note(Weight::Warning, format!("{subject}: its former data stays in {place}"));
-        }
-        if !had.may_exist() {
-            return self.check_vanished(used, former, &found);
         }
         let is_equal = matches!(had, Content::Files(report) if report.is_same_as(&found));
         let is_stale = found.kind.has_content()

@@ -441,3 +441,23 @@ fn only_its_software_ties_a_mount_to_a_stack_with_other_names() {
     case.stack.services[0].image = "postgres:17".into();
     case.advises("shoal volume convert /srv/shop/data shop_rows");
 }
+
+#[test]
+fn a_removed_stack_whose_directory_is_gone_starts_empty_only_on_request() {
+    for mut case in [Case::on_n2(), Case::outside()] {
+        case.service("shop_db", &["./data:/d"]);
+        case.claim(DATA, "n2", "shop_db");
+        case.survey.claims[0].is_in_use = false;
+        case.survey.earlier.push(PastMount {
+            stack: "shop".into(),
+            is_running: false,
+            started: Default::default(),
+            age: 1,
+            image: None,
+            record: record("shop_db"),
+        });
+        case.advises("# move it back to /srv/shop/data on n2");
+        case.stack.consents.leave_data.push(DATA.into());
+        assert!(warns(&case.plan().unwrap(), "is gone"));
+    }
+}
