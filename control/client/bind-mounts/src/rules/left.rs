@@ -103,12 +103,15 @@ impl Guard<'_> {
             return self
                 .note(Weight::Warning, format!("{subject}: its former data stays in {place}"));
         }
-        let is_equal = matches!(had, Content::Files(report) if report.is_same_as(&found));
         let is_stale = found.kind.has_content()
             && !had.is_configuration()
             && old.data != new.data
             && facts.past.is_stale(&new.data)
             && !self.is_new(new);
+        // Using a conversion's source again ends its record, so nothing would mark the copy as old.
+        let undoes_conversion = is_stale && facts.past.was_converted(&new.data);
+        let is_equal = !undoes_conversion
+            && matches!(had, Content::Files(report) if report.is_same_as(&found));
         let is_filled = match found.kind {
             // Any checkout may have tracked files, or its owner's test data.
             PathKind::Directory | PathKind::Binary if self.is_sent_first(used) => false,

@@ -57,3 +57,10 @@ fn without_any_one_rule_some_sequence_does_harm() {
         assert!(is_found, "{rule:?}");
     }
 }
+
+#[test]
+fn the_copy_of_an_abandoned_conversion_is_not_taken_for_current_data() {
+    let mut user = User::new(1008, None);
+    assert_eq!(user.work(), Ok(()), "{:#?}", user.diary);
+    assert!(user.diary.iter().any(|line| line.contains("an outdated copy")), "{:#?}", user.diary);
+}
