@@ -134,8 +134,9 @@ impl WatchedPeer {
             slowdown: budget.slowdown(),
             is_first_contact: !self.is_up(),
         };
-        let check =
-            self.liveness.check_within(now, patience, |priority| budget.spend(priority, 1, now));
+        let check = self.liveness.check_within(now, patience, |priority| {
+            !self.replies.awaits_more_replies(budget, now) && budget.spend(priority, 1, now)
+        });
         if check.send_request {
             self.replies.handle_echo_request(now);
             self.send(&addresses.request(), out, now);

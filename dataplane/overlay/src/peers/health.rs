@@ -109,6 +109,13 @@ impl ReplyTimes {
         self.shortest = Some(self.shortest.map_or(time, |shortest| shortest.min(time)));
     }
 
+    /// Whether a slow node should let the remaining replies arrive before its next echo request.
+    /// One of them would look like a prompt reply to that request, and end the slowdown.
+    pub(crate) fn awaits_more_replies(&self, budget: &Budget, now: Instant) -> bool {
+        let is_partly_answered = (1..self.echoes.len()).contains(&self.echo_replies);
+        budget.slowdown() > 1 && is_partly_answered && now < self.echoes[0] + WINDOW
+    }
+
     pub(crate) fn handle_echo_request(&mut self, now: Instant) {
         if std::mem::take(&mut self.echo_replies) > 0 {
             self.echoes.clear();
@@ -161,6 +168,22 @@ mod tests {
         assert_eq!(slowdown(5, 50, Duration::ZERO), 1);
         assert_eq!(slowdown(5, 5, Duration::ZERO), Budget::MAX_SLOWDOWN);
         assert!(slowdown(0, 0, LATE) >= OVERLOADED);
+    }
+
+    #[test]
+    fn only_a_slow_node_waits_for_the_remaining_replies_and_not_for_ever() {
+        let now = Instant::now();
+        let budget = Budget::new(now);
+        let mut times = ReplyTimes::default();
+        times.handle_echo_request(now);
+        times.handle_echo_request(now);
+        times.handle_echo_reply(now);
+        assert!(!times.awaits_more_replies(&budget, now));
+        budget.set_slowdown(2);
+        assert!(times.awaits_more_replies(&budget, now));
+        assert!(!times.awaits_more_replies(&budget, now + WINDOW));
+        times.handle_echo_reply(now);
+        assert!(!times.awaits_more_replies(&budget, now));
     }
 
     #[test]

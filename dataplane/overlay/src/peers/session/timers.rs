@@ -176,7 +176,12 @@ impl PeerSession {
             self.ensure_handshake(self.handshake_priority(now), out, now);
         }
         let check = self.liveness.check_within(now, patience, |priority| {
-            if is_up { self.budget.spend(priority, 1, now) } else { self.tunnel.is_initiating() }
+            if is_up {
+                !self.replies.awaits_more_replies(&self.budget, now)
+                    && self.budget.spend(priority, 1, now)
+            } else {
+                self.tunnel.is_initiating()
+            }
         });
         if check.changed {
             self.record.set_unresponsive(self.liveness.is_unresponsive());

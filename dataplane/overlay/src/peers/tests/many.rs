@@ -1,7 +1,10 @@
 //! One node with many peers: what a peer costs, and that it is reached on demand.
 
 use super::*;
-use crate::{OwnTraffic, PeerStatus, clock::advance};
+use crate::{
+    OwnTraffic, PeerStatus,
+    clock::{self, advance},
+};
 use std::collections::VecDeque;
 
 const STEP: Duration = Duration::from_millis(50);
@@ -25,6 +28,8 @@ struct Star {
     blocked: HashSet<usize>,
     /// Packets that have reached a kernel.
     delivered: usize,
+    /// Otherwise a busy machine would make timers and replies late.
+    _clock: clock::Stopped,
 }
 
 fn overlay(node: usize) -> Ipv4Addr {
@@ -43,6 +48,7 @@ impl Star {
             max_datagram: usize::MAX,
             blocked: HashSet::new(),
             delivered: 0,
+            _clock: clock::stop(),
         };
         star.start(HUB, 1..=peers);
         for node in 1..=peers {
