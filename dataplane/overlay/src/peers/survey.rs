@@ -5,11 +5,15 @@ use shoal_common::Backoff;
 use shoal_paths::{Budget, Priority};
 use std::{
     collections::{BTreeSet, VecDeque},
+    mem,
     time::{Duration, Instant},
 };
 
 /// The rotation visits one peer after half of this time to all of it.
 const ROTATION_PAUSE: Duration = Duration::from_secs(14);
+/// One failed peer is tried again after such a pause, which doubles while nothing changes.
+const FIRST_RETRY: Duration = Duration::from_secs(2);
+const MAX_RETRY: Duration = Duration::from_secs(28);
 /// Checks that begin in one tick. With 13 packets each, they use about the whole budget.
 const CHECKS_PER_TICK: usize = 4;
 
@@ -19,11 +23,19 @@ pub(crate) struct Survey {
     peers: Vec<u32>,
     position: usize,
     next_visit: Option<Instant>,
-    /// Peers that have not responded. They get every second visit, so that a repair shows soon.
+    /// Peers that have not responded. They get further visits, so that a repair shows soon.
     failed: BTreeSet<u32>,
     last_failed: u32,
-    is_turn_of_failed: bool,
+    /// `None` right after `failed` has changed.
+    retry: Option<Retry>,
+    /// Whether a failed peer has just responded. The others may have failed for the same reason.
+    has_recovered: bool,
     checks: VecDeque<u32>,
+}
+
+struct Retry {
+    due: Instant,
+    pause: Backoff,
 }
 
 impl Survey {
@@ -39,10 +51,11 @@ impl Survey {
     }
 
     pub(crate) fn set_failed(&mut self, peer: u32, has_failed: bool) {
-        if has_failed {
-            self.failed.insert(peer);
-        } else {
-            self.failed.remove(&peer);
+        let is_change =
+            if has_failed { self.failed.insert(peer) } else { self.failed.remove(&peer) };
+        if is_change {
+            self.retry = None;
+            self.has_recovered |= !has_failed;
         }
     }
 
@@ -74,6 +87,9 @@ impl Survey {
             self.next_visit = None;
             return None;
         }
+        if let Some(peer) = self.poll_retry(budget, now) {
+            return Some(peer);
+        }
         if self.next_visit.is_some_and(|next| now < next) {
             return None;
         }
@@ -83,19 +99,30 @@ impl Survey {
         if budget.slowdown() > 1 {
             return None;
         }
-        self.is_turn_of_failed = !self.is_turn_of_failed;
-        let mut failed = self.failed.range(self.last_failed + 1..).chain(&self.failed);
-        if self.is_turn_of_failed
-            && let Some(peer) = failed.next()
-        {
-            self.last_failed = *peer;
-            return Some(*peer);
-        }
         self.position += 1;
         Some(self.peers[self.position % self.peers.len()])
     }
 
-    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.next_visit
+    fn poll_retry(&mut self, budget: &Budget, now: Instant) -> Option<u32> {
+        let has_recovered = mem::take(&mut self.has_recovered);
+        let peer = *self.failed.range(self.last_failed + 1..).chain(&self.failed).next()?;
+        let retry = self.retry.get_or_insert_with(|| Retry {
+            due: if has_recovered { now } else { now + budget.stretch(FIRST_RETRY) },
+            pause: Backoff::new(FIRST_RETRY, MAX_RETRY),
+        });
+        if now < retry.due {
+            return None;
+        }
+        retry.due = now + budget.stretch(retry.pause.advance_with_jitter()).min(MAX_RETRY);
+        self.last_failed = peer;
+        Some(peer)
+    }
+
+    pub(crate) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
+        let visit = self.next_visit?;
+        if self.failed.is_empty() {
+            return Some(visit);
+        }
+        Some(self.retry.as_ref().map_or(now, |retry| retry.due).min(visit))
     }
 }

@@ -31,7 +31,7 @@ impl PeerTable {
         let checks_source = self.is_first && !self.sessions.is_empty();
         let timers = [
             self.schedule.poll_timeout(),
-            self.survey.poll_timeout(),
+            self.survey.poll_timeout(self.last_tick),
             checks_source.then_some(self.next_source_check),
             if self.is_first { self.health.poll_timeout(&self.node.budget) } else { None },
         ];

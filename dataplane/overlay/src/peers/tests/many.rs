@@ -191,6 +191,17 @@ fn segments_are_short_until_the_path_is_measured() {
 }
 
 #[test]
+fn the_failures_that_the_rotation_found_during_an_outage_end_with_it() {
+    let mut star = Star::new(20);
+    star.blocked.extend(HUB..=20);
+    star.pass(60);
+    assert!(star.count(|peer| peer.unanswered) >= 3);
+    star.blocked.clear();
+    star.pass(15);
+    assert_eq!(star.count(|peer| peer.unanswered), 0);
+}
+
+#[test]
 fn a_short_exchange_needs_no_timer_and_costs_one_handshake() {
     let mut star = Star::new(10).without_rotation();
     star.send(HUB, 1, 100);
