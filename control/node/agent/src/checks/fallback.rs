@@ -15,6 +15,10 @@ pub(super) const MAX_POLLS: usize = 4;
 pub(super) const POLL_SPACING: Duration = Duration::from_millis(200);
 /// Polls also start this many response times apart, so that an overload slows them down.
 const SPACING_PER_RESPONSE_TIME: u32 = 2;
+/// A later response shows an overload, and sets the longest spacing.
+const LATE_RESPONSE: Duration = Duration::from_millis(500);
+/// Many responses are prompt even during an overload, so each leaves this share of the spacing.
+const SPACING_DECAY: f64 = 0.9;
 const MAX_POLL_SPACING: Duration = Duration::from_secs(5);
 /// Pause between two polls of one node. It grows while the node is silent.
 const FIRST_POLL_PAUSE: Duration = Duration::from_secs(1);
@@ -120,8 +124,7 @@ impl Fallback {
         let Some(uncovered) = self.uncovered.get_mut(id) else { return };
         if has_responded {
             uncovered.pause.reset();
-            let spacing = now.saturating_sub(fetch.started) * SPACING_PER_RESPONSE_TIME;
-            self.poll_spacing = spacing.clamp(POLL_SPACING, MAX_POLL_SPACING);
+            self.poll_spacing = next_spacing(self.poll_spacing, now.saturating_sub(fetch.started));
         }
         uncovered.poll_at =
             now + Backoff::jittered(uncovered.pause.advance(), self.random.random());
@@ -198,5 +201,27 @@ impl Fallback {
 
     fn waiting(&self) -> impl Iterator<Item = (&String, &Uncovered)> {
         self.uncovered.iter().filter(|(id, _)| !self.fetches.contains_key(*id))
+    }
+}
+
+fn next_spacing(spacing: Duration, response_time: Duration) -> Duration {
+    if response_time > LATE_RESPONSE {
+        tracing::debug!(?response_time, "polling less often for readiness results");
+        return MAX_POLL_SPACING;
+    }
+    spacing.mul_f64(SPACING_DECAY).max(response_time * SPACING_PER_RESPONSE_TIME).max(POLL_SPACING)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_prompt_responses_do_not_end_a_slowdown() {
+        let slowed = next_spacing(POLL_SPACING, Duration::from_secs(1));
+        let after =
+            |prompt| (0..prompt).fold(slowed, |spacing, _| next_spacing(spacing, Duration::ZERO));
+        assert!(after(5) > MAX_POLL_SPACING / 2);
+        assert_eq!(after(40), POLL_SPACING);
     }
 }
