@@ -93,6 +93,7 @@ impl Exchange<'_> {
         let began = Instant::now();
         let mut needs = self.fetcher.plane.checking_nodes();
         needs.mark_changed();
+        let mut unserved = self.fetcher.plane.unserved_services();
         loop {
             // The list of managers is read at a tick at which the pings wake this process anyway.
             let tick = next_tick(PING_INTERVAL);
@@ -106,8 +107,10 @@ impl Exchange<'_> {
                     self.handle_needs(&nodes, began.elapsed());
                 }
                 Some(event) = events.recv() => self.sources.handle_event(event, began.elapsed()),
+                Ok(()) = unserved.changed() => {}
                 () = sleep_until(wake_at), if self.has_checks => {}
             }
+            self.sources.has_unserved = !unserved.borrow_and_update().is_empty();
             self.follow_managers(began.elapsed());
             let updates = self.sources.poll_updates(began.elapsed());
             if !updates.is_empty() {

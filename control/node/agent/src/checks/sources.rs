@@ -3,11 +3,11 @@
 //! A relay *covers* a node if it has the newest known version, and neither of the two links is late.
 //! Every other needed node is left to the [`Fallback`].
 use super::{
-    fallback::{Fallback, Fetch, FetchKind, HeadStart},
+    fallback::{Fallback, Fetch, FetchKind, HeadStart, MAX_STREAMS},
     messages::{Changes, Relayed, batch_pause},
 };
-use shoal_model::checks::{ResultReport, ResultVersion};
-use shoal_network::{CheckingNode, ResultUpdate};
+use shoal_model::checks::{CheckResult, ResultReport, ResultVersion};
+use shoal_network::{CheckingNode, ResultUpdate, Urgency};
 use std::{collections::BTreeMap, mem::take, sync::Arc, time::Duration};
 
 /// How long an uncovered node still counts as current, so that a direct fetch can take over without
@@ -23,6 +23,11 @@ const WHEN_CLOSED: HeadStart =
 /// An overloaded link still delivers results, and polls would only slow it down.
 const WHEN_LATE: HeadStart =
     HeadStart { urgent: Duration::ZERO, ordinary: Duration::from_secs(10) };
+
+/// Batches in a row after which those that can wait get longer pauses, and by which factor. Each
+/// batch rewrites the tables of every node.
+const PROMPT_BATCHES: u32 = 2;
+const BUSY_PAUSE_FACTOR: u32 = 20;
 
 /// Never reused, so that the queued events of a removed relay are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -49,7 +54,11 @@ pub(super) struct Sources {
     /// When each node's [`GRACE`] ends.
     silent_at: BTreeMap<String, Duration>,
     updates: BTreeMap<String, ResultUpdate>,
-    next_update_at: Duration,
+    last_batch_at: Duration,
+    /// Batches since the last quiet time.
+    batches: u32,
+    /// Whether a service has no task for its traffic, so that no result can wait.
+    pub(super) has_unserved: bool,
 }
 
 struct Needed {
@@ -85,7 +94,9 @@ impl Sources {
             plan_at: None,
             silent_at: BTreeMap::new(),
             updates: BTreeMap::new(),
-            next_update_at: Duration::ZERO,
+            last_batch_at: Duration::ZERO,
+            batches: 0,
+            has_unserved: false,
         }
     }
 
@@ -162,21 +173,46 @@ impl Sources {
             self.set_silent(&id);
         }
         self.plan_at = self.fallback.plan(self.needed.len(), now);
-        if self.updates.is_empty() || now < self.next_update_at {
+        if self.updates.is_empty() || now < self.next_batch_at() {
             return BTreeMap::new();
         }
-        self.next_update_at = now + batch_pause(self.needed.len());
+        if now >= self.last_batch_at + 2 * BUSY_PAUSE_FACTOR * batch_pause(self.needed.len()) {
+            self.batches = 0;
+        }
+        self.batches = self.batches.saturating_add(1);
+        self.last_batch_at = now;
         take(&mut self.updates)
     }
 
     /// `None` while relays cover every node and nothing changes.
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
-        let update_at = (!self.updates.is_empty()).then_some(self.next_update_at);
+        let update_at = (!self.updates.is_empty()).then(|| self.next_batch_at());
         self.silent_at.values().copied().chain(self.plan_at).chain(update_at).min()
     }
 
     pub(super) fn fetches(&self) -> &BTreeMap<String, Fetch> {
         self.fallback.fetches()
+    }
+
+    fn next_batch_at(&self) -> Duration {
+        if self.batches == 0 {
+            return Duration::ZERO;
+        }
+        let is_busy = self.needed.len() > MAX_STREAMS && self.batches >= PROMPT_BATCHES;
+        let can_wait = is_busy
+            && !self.has_unserved
+            && self.updates.iter().all(|(id, update)| self.can_wait(id, update));
+        let factor = if can_wait { BUSY_PAUSE_FACTOR } else { 1 };
+        self.last_batch_at + batch_pause(self.needed.len()) * factor
+    }
+
+    /// A failed check and news of a possible primary cannot wait.
+    fn can_wait(&self, id: &str, update: &ResultUpdate) -> bool {
+        let is_ordinary =
+            self.needed.get(id).is_some_and(|needed| needed.node.urgency == Urgency::Ordinary);
+        let tasks = update.report.iter().flat_map(|report| report.results.values());
+        let mut results = tasks.flat_map(|task| [task.main, task.second]);
+        is_ordinary && results.all(|result| result.has_passed() || result == CheckResult::Unknown)
     }
 
     fn handle_relayed(&mut self, relay: RelayId, changes: Changes, is_late: bool, now: Duration) {

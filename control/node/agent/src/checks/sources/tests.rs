@@ -1,7 +1,6 @@
 mod large;
 
 use super::*;
-use shoal_network::Urgency;
 
 const MS: Duration = Duration::from_millis(1);
 

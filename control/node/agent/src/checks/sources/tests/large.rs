@@ -60,7 +60,7 @@ fn a_new_check_costs_a_few_table_updates_and_then_nothing() {
     }
     batches.push(sources.poll_updates(sources.poll_timeout().unwrap()));
     batches.retain(|batch| !batch.is_empty());
-    assert_eq!(batches.len(), 11);
+    assert_eq!(batches.len(), 3);
     assert_eq!(batches.iter().flatten().filter(|(_, update)| update.is_current).count(), NODES);
 
     for pinging in &links {
@@ -79,6 +79,27 @@ fn without_a_relay_a_database_gets_streams_and_every_other_node_its_turn() {
     for node in ["997", "998", "999"] {
         assert_eq!(sources.fetches()[node].started, WHEN_NEW.urgent);
     }
+}
+
+#[test]
+fn a_failed_check_and_a_service_without_a_task_do_not_wait_for_a_long_batch() {
+    let is_prompt = |result, has_unserved| {
+        let mut sources = needing(1, |_| Urgency::Ordinary);
+        let relay = sources.add_relay("manager");
+        sources.has_unserved = has_unserved;
+        (1..=5).all(|step: u32| {
+            let now = 100 * MS * step;
+            let mut report = report(step.into());
+            report.results.entry("task".into()).or_default().main = result;
+            let relayed = Relayed { report: Arc::new(report), is_late: false };
+            let changes = [("0".to_owned(), Some(relayed))].into();
+            sources.handle_event(Event::Relayed { relay, changes, is_late: false }, now);
+            !sources.poll_updates(now).is_empty()
+        })
+    };
+    assert!(!is_prompt(CheckResult::Passed, false));
+    assert!(is_prompt(CheckResult::Passed, true));
+    assert!(is_prompt(CheckResult::TimedOut, false));
 }
 
 #[test]
