@@ -154,7 +154,8 @@ impl Exchange<'_> {
                 events: self.events.clone(),
             };
             let session = Arc::clone(&self.fetcher.session);
-            let task = owned_task(client.run(session, manager.id.clone(), manager.addr));
+            let needed = self.fetcher.plane.checking_nodes();
+            let task = owned_task(client.run(session, manager.id.clone(), manager.addr, needed));
             self.relays.push(RunningRelay { manager, id, _task: task });
         }
     }

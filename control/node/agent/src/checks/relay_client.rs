@@ -8,6 +8,7 @@ use crate::session::SessionConfig;
 use shoal_common::{Backoff, next_tick};
 use shoal_identity::{CONNECT_TIMEOUT, chain};
 use shoal_model::checks::ResultReport;
+use shoal_network::CheckingNodes;
 use shoal_node_server::RelayLink;
 use shoal_rpc::Json;
 use std::{convert::Infallible, future::pending, net::SocketAddr, sync::Arc, time::Duration};
@@ -20,6 +21,10 @@ use tonic::codegen::BoxStream;
 
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 const MAX_RETRY: Duration = Duration::from_secs(8);
+/// Pauses grow with each group of this many checking nodes, up to this factor. Their handshakes
+/// would otherwise crowd out sessions and Raft on a manager that is already overloaded.
+const NODES_PER_FACTOR: usize = 16;
+const MAX_FACTOR: usize = 8;
 /// A manager of an earlier version refuses every attempt until it is upgraded.
 const EARLIER_MANAGER_PAUSE: Duration = Duration::from_secs(30);
 
@@ -32,7 +37,13 @@ pub(super) struct RelayClient {
 
 impl RelayClient {
     /// Keeps a link open until it is dropped.
-    pub(super) async fn run(self, session: Arc<SessionConfig>, manager: String, addr: SocketAddr) {
+    pub(super) async fn run(
+        self,
+        session: Arc<SessionConfig>,
+        manager: String,
+        addr: SocketAddr,
+        needed: watch::Receiver<CheckingNodes>,
+    ) {
         let mut pause = Backoff::new(FIRST_RETRY, MAX_RETRY);
         let mut limit = Backoff::new(CONNECT_TIMEOUT, DEAD_AFTER);
         loop {
@@ -56,7 +67,8 @@ impl RelayClient {
                     }
                 }
             }
-            sleep(pause.advance_with_jitter()).await;
+            let factor = retry_factor(needed.borrow().peers.len());
+            sleep(pause.advance_with_jitter() * factor).await;
         }
     }
 
@@ -126,5 +138,19 @@ async fn ping(outgoing: &mpsc::Sender<Json>, ponged: &Notify) -> Result<Infallib
         outgoing.send(ping).await.map_err(|_| LinkError::Closed)?;
         ponged.notified().await;
         sleep_until(next).await;
+    }
+}
+
+fn retry_factor(nodes: usize) -> u32 {
+    nodes.div_ceil(NODES_PER_FACTOR).clamp(1, MAX_FACTOR) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_clusters_retry_less_often() {
+        assert_eq!([0, 16, 17, 100, 10_000].map(retry_factor), [1, 1, 2, 7, 8]);
     }
 }
