@@ -24,6 +24,10 @@ pub struct ControlListener {
 impl From<TcpListener> for ControlListener {
     /// A listener on 0.0.0.0 also accepts IPv6 if the host has it, as in Docker.
     fn from(bound: TcpListener) -> ControlListener {
+        // Tokio listens with a backlog of 128. A full one drops Raft's connections too.
+        if let Err(error) = rustix::net::listen(&bound, BACKLOG.cast_signed()) {
+            tracing::warn!(%error, "cannot enlarge the control port's backlog");
+        }
         let any = bound.local_addr().ok().filter(|addr| addr.ip() == Ipv4Addr::UNSPECIFIED);
         let ipv6 = any.and_then(|addr| {
             listen_on_ipv6(addr.port())
