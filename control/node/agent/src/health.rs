@@ -27,7 +27,10 @@ use std::{
     mem::discriminant,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, SystemTime},
 };
 use tokio::{
@@ -78,6 +81,8 @@ pub(crate) struct HealthMonitor {
     /// Seconds by which this clock is ahead of the leader's, by its last answer.
     clock_ahead: Mutex<i64>,
     clock_was_set: Notify,
+    /// Whether a session has begun since the blocked paths were last tried.
+    has_new_session: AtomicBool,
     ejections: Mutex<Ejections>,
     ports: Mutex<FailingPorts>,
     forecasts: Mutex<BTreeMap<PathBuf, Forecast>>,
@@ -90,6 +95,7 @@ impl HealthMonitor {
             health: watch::Sender::default(),
             clock_ahead: Mutex::default(),
             clock_was_set: Notify::new(),
+            has_new_session: AtomicBool::new(false),
             ejections: Mutex::default(),
             ports: Mutex::default(),
             forecasts: Mutex::default(),
@@ -127,6 +133,9 @@ impl HealthMonitor {
             let next = Instant::now() + interval;
             while before != NodeHealth::default() && Instant::now() + RECHECK_INTERVAL < next {
                 shoal_common::tick(RECHECK_INTERVAL).await;
+                if self.has_new_session.swap(false, Ordering::Relaxed) {
+                    self.retry_blocked_paths(&before).await;
+                }
                 block_in_place(|| self.remove_ended(&mut before));
                 self.health.send_if_modified(|report| withdraw(report, &before));
             }
@@ -149,6 +158,20 @@ impl HealthMonitor {
                 reading.paths.retain(|path| present.iter().any(|other| is_same(other, path)));
             }
             Err(error) => tracing::debug!(%error, "cannot measure the paths to the other nodes"),
+        }
+    }
+
+    /// An idle overlay cannot tell its own outage from a blocked port, and its retries back off.
+    /// A new session is the first sign that such an outage has ended.
+    async fn retry_blocked_paths(&self, reading: &NodeHealth) {
+        let blocked = reading.paths.iter().filter(|path| path.fault == PathFault::Blocked);
+        let keys: BTreeSet<String> = blocked.map(|path| path.public_key.clone()).collect();
+        if keys.is_empty() {
+            return;
+        }
+        tracing::debug!(paths = keys.len(), "trying the blocked paths again in a new session");
+        if let Err(error) = self.sources.plane.measure_paths(keys).await {
+            tracing::debug!(%error, "cannot try the blocked paths again");
         }
     }
 
@@ -275,6 +298,7 @@ impl HealthMonitor {
         // This node may have been cut off, and then it has ejected tasks that are well.
         *self.ejections.lock() = Ejections::default();
         self.health.send_modify(|health| health.ejected.clear());
+        self.has_new_session.store(true, Ordering::Relaxed);
         let mut health = self.health.subscribe();
         loop {
             let json = serde_json::to_vec(&*health.borrow_and_update()).unwrap_or_default();
