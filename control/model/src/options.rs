@@ -578,12 +578,11 @@ fn header(text: &str) -> Option<(String, String)> {
     (is_name && is_value).then(|| (name.to_ascii_lowercase(), value.to_owned()))
 }
 
-/// A duration in Docker's form (`1h30m`, `90s`) as whole seconds.
+/// A positive duration that is a whole number of seconds.
 pub(crate) fn seconds(text: &str) -> Option<u32> {
-    // Nodes of earlier versions read neither fractions nor smaller units.
-    let is_whole = !text.contains(['.', 'n', 'u', 'µ']) && !text.contains("ms");
-    let nanos = shoal_common::durations::parse(text).ok().filter(|nanos| is_whole && *nanos > 0)?;
-    u32::try_from(nanos / 1_000_000_000).ok()
+    let time = shoal_common::durations::read(text).ok()?;
+    let is_whole = time.subsec_nanos() == 0 && !time.is_zero();
+    u32::try_from(time.as_secs()).ok().filter(|_| is_whole)
 }
 
 #[cfg(test)]

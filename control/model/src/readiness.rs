@@ -1,5 +1,4 @@
 //! What a task has to serve before it counts as started.
-use crate::options::seconds;
 use serde::{Deserialize, Serialize};
 pub use shoal_labels::START_TIMEOUT as START_TIMEOUT_LABEL;
 use std::time::Duration;
@@ -23,10 +22,9 @@ pub struct Expectation {
 ///
 /// With the text for the user, if it is no time.
 pub fn start_timeout(value: &str) -> Result<Duration, String> {
-    match value.trim().to_ascii_lowercase().as_str() {
-        "0" | "0s" => Ok(Duration::ZERO),
-        time => seconds(time).map(|time| Duration::from_secs(time.into())).ok_or_else(|| {
-            format!("label {START_TIMEOUT_LABEL}: {value:?} is not allowed; specify a time such as 10m, or 0s")
-        }),
-    }
+    shoal_common::durations::read(value).map_err(|_| {
+        format!(
+            "label {START_TIMEOUT_LABEL}: {value:?} is not allowed; specify a time such as 10m, or 0s"
+        )
+    })
 }

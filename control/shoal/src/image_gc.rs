@@ -40,8 +40,7 @@ pub(crate) struct ImageGcArguments {
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let nanos = shoal_common::durations::parse(text)?;
-    nanos.try_into().map(Duration::from_nanos).map_err(|_| "it is negative".to_owned())
+    shoal_common::durations::read(text).map_err(|error| error.to_string())
 }
 
 pub(crate) struct ImageGc {

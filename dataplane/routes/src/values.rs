@@ -36,15 +36,10 @@ pub(crate) fn status(text: &str) -> Result<u16, String> {
     status.ok_or_else(|| format!("{text:?} is not a status from 100 to 599"))
 }
 
-/// A duration as Go writes it, in milliseconds, rounded up.
-pub(crate) fn go_duration(text: &str) -> Result<u64, String> {
-    let bad = |_| format!("{text:?} is not a duration such as 500ms, 10s or 1m30s");
-    Ok(durations::parse(text).map_err(bad)?.unsigned_abs().div_ceil(1_000_000))
-}
-
-/// The same, or a number of seconds, as Traefik allows.
+/// A duration in milliseconds, rounded up.
 pub(crate) fn duration(text: &str) -> Result<u64, String> {
-    text.trim().parse::<u32>().map(|s| u64::from(s) * 1000).or_else(|_| go_duration(text.trim()))
+    let time = durations::read(text).map_err(|error| error.to_string())?;
+    Ok(time.as_nanos().div_ceil(1_000_000) as u64)
 }
 
 pub(crate) fn scheme(text: &str) -> Result<Scheme, String> {

@@ -1,7 +1,42 @@
-//! Durations in the formats of Go and Docker. Pure.
+//! Reads and writes durations. Pure.
 use std::time::Duration;
 
-/// Reads a Go duration (`1h30m`, `500ms`, `5s`) as nanoseconds.
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// The text is not a duration.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0:?} is not a duration such as 500ms, 90s, 1h30m or 7d")]
+pub struct InvalidDuration(String);
+
+/// Reads a duration in one of Shoal's own labels or flags: Go's format, optionally after a number
+/// of days, or a number of seconds. Case and surrounding spaces do not matter.
+///
+/// # Errors
+/// If the text has another format, or exceeds 292 years.
+pub fn read(text: &str) -> Result<Duration, InvalidDuration> {
+    let lower = text.trim().to_ascii_lowercase();
+    if let Ok(seconds) = lower.parse::<u32>() {
+        return Ok(Duration::from_secs(seconds.into()));
+    }
+    let of_go = |text: &str| Some(Duration::from_nanos(parse(text).ok()?.unsigned_abs()));
+    let time = match lower.split_once('d') {
+        Some((days, rest)) => {
+            let rest = if rest.is_empty() { Some(Duration::ZERO) } else { of_go(rest) };
+            days.parse::<u32>().ok().zip(rest).map(|(days, rest)| DAY * days + rest)
+        }
+        None => of_go(&lower),
+    };
+    let time = time.filter(|time| i64::try_from(time.as_nanos()).is_ok());
+    time.ok_or_else(|| InvalidDuration(text.to_owned()))
+}
+
+/// Whole seconds, rounded up.
+pub fn seconds_up(time: Duration) -> u64 {
+    time.as_secs() + u64::from(time.subsec_nanos() > 0)
+}
+
+/// Reads a Go duration (`1h30m`, `500ms`, `5s`) as nanoseconds. Docker's flags and fields use this,
+/// because a number alone can be a timestamp there.
 ///
 /// # Errors
 ///
@@ -83,6 +118,23 @@ pub fn words(span: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shoals_durations_have_days_bare_seconds_and_any_case() {
+        for (text, millis) in [
+            ("1d12h", 129_600_000),
+            ("30D", 2_592_000_000),
+            (" 90 ", 90_000),
+            ("1.5M", 90_000),
+            ("250ms", 250),
+            ("0", 0),
+        ] {
+            assert_eq!(read(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        for bad in ["", "d", "1day", "1h1d", "1d5", "-1s", "1.5", "999999d"] {
+            assert!(read(bad).is_err(), "{bad}");
+        }
+    }
 
     #[test]
     fn go_durations_are_read() {

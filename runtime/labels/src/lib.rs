@@ -80,6 +80,8 @@ impl Place {
 pub enum Type {
     /// One of these, as [`word`] reads it.
     Words(&'static [&'static str]),
+    /// A duration, with its range in the manual's words.
+    Time(&'static str),
     /// A form that the label's reader checks, in the manual's words.
     Form(&'static str),
 }

@@ -1,7 +1,7 @@
 //! All labels. `SHOAL_WRITE_DOCS=1 cargo test -p shoal-labels` writes the manual's tables from them.
 use crate::{
     Label, Place,
-    Type::{self, Form, Words},
+    Type::{self, Form, Time, Words},
 };
 
 macro_rules! labels {
@@ -44,7 +44,7 @@ labels! {
              or one by a hash of the client's address and ports (`maglev` is the same)";
         AFFINITY "shoal.lb.affinity" [Service] PLAIN Words(&["client-ip", "none"]), "`none`",
             "session affinity: a client always reaches the same task";
-        AFFINITY_TIMEOUT "shoal.lb.affinity-timeout" [Service] PLAIN Form("`1s` to `24h`"), "`3h`",
+        AFFINITY_TIMEOUT "shoal.lb.affinity-timeout" [Service] PLAIN Time("`1s` to `24h`"), "`3h`",
             "how long affinity lasts after the client's last new connection; needs `client-ip`";
         PREFER_LOCAL "shoal.lb.prefer-local" [Service] PLAIN FLAG, "`false`",
             "tasks on the client's node come first, while one of them is healthy";
@@ -52,7 +52,7 @@ labels! {
             "`near`: the [nearest tasks](../network/service-mesh.md#nearest-tasks-first) come first, by measured round trip";
         SPILL_AT "shoal.lb.spill-at" [Service] PLAIN Form("`1` to `65535`"), "`100`",
             "open connections or requests for each near task at which traffic also goes to other tasks; needs `prefer=near`";
-        WAIT "shoal.lb.wait" [Service] PLAIN Form("`1s` to `2m`"), "none",
+        WAIT "shoal.lb.wait" [Service] PLAIN Time("`1s` to `2m`"), "none",
             "new TCP connections [wait this long](../network/waiting-connections.md) for a task to accept them, and wake a service that is scaled to zero";
         CANARY_OF "shoal.lb.canary-of" [Service] PLAIN Form("a service"), "none",
             "this service gets a [share of that service's traffic](../network/service-mesh.md#canaries)";
@@ -78,7 +78,7 @@ labels! {
             "clients that its published ports reject";
         PUBLISH_ADDRESSES "shoal.publish.addresses" [Service] GUARD Form("such as `5432=127.0.0.1,53/udp=192.0.2.0/24`"), "all addresses",
             "the [only addresses](../network/published-ports.md#publish-on-one-address) at which a port is published";
-        START_TIMEOUT "shoal.start.timeout" [Service] PLAIN Form("such as `10m`; `0s` disables the wait"), "`3m`, or `90s` for a first task",
+        START_TIMEOUT "shoal.start.timeout" [Service] PLAIN Time("such as `10m`; `0s` disables the wait"), "`3m`, or `90s` for a first task",
             "how long a task may take until it [serves its ports](../deploy/rolling-updates.md#waiting-for-ports)";
         DNS_PORTS "shoal.dns.ports" [Service] PLAIN Form("such as `http=80,dns=53/udp`"), "none",
             "names of up to 64 ports, for [SRV records](../network/overlay-and-dns.md#dns-names)";
@@ -92,9 +92,9 @@ labels! {
     "readiness" {
         CHECK "shoal.lb.check" [Service] GUARD Form("`http:PORT/PATH`, `tcp:PORT` or `cmd:COMMAND`"), "none",
             "only tasks that pass this [readiness check](../network/readiness-checks.md) get traffic; the others keep running";
-        CHECK_INTERVAL "shoal.lb.check.interval" [Service] PLAIN Form("`100ms` to `1m`"), "`1s`",
+        CHECK_INTERVAL "shoal.lb.check.interval" [Service] PLAIN Time("`100ms` to `1m`"), "`1s`",
             "how often each task is checked";
-        CHECK_TIMEOUT "shoal.lb.check.timeout" [Service] PLAIN Form("`100ms` to `1m`"), "`3s`",
+        CHECK_TIMEOUT "shoal.lb.check.timeout" [Service] PLAIN Time("`100ms` to `1m`"), "`3s`",
             "a check that takes longer fails";
         CHECK_CLOSE "shoal.lb.check.close" [Service] PLAIN Form("up to 32 ports, such as `5432,6432`"), "none",
             "clients' TCP connections to these ports are closed when a task is withdrawn";
@@ -126,7 +126,7 @@ labels! {
             "where the [certificates](../ingress/certificates.md) come from";
         HTTP_SHARE_WITH "shoal.http.share-with" [Service Container] PLAIN Form("names of stacks, or `*`"), "none",
             "these stacks may route [this stack's hostnames](../ingress/https.md#share-a-hostname-between-stacks), too";
-        HTTP_DRAIN "shoal.http.drain" [Service] PLAIN Form("such as `2m`"), "`30s`",
+        HTTP_DRAIN "shoal.http.drain" [Service] PLAIN Time("such as `2m`"), "`30s`",
             "how long a task's stop waits for its requests; also with [Traefik's labels](../ingress/traefik.md)";
     }
     "requests" {
@@ -136,7 +136,7 @@ labels! {
             "retries after a failure, within [a budget](../network/service-mesh.md)";
         HTTP_RETRY_ON "shoal.http.retry-on" [Service Container] PLAIN Form("a list of the failures below"), "`502,503,504,reset,unavailable`",
             "which failures are retried";
-        HTTP_TIMEOUT "shoal.http.timeout" [Service Container] PLAIN Form("such as `2s`; `0` disables it"), "none",
+        HTTP_TIMEOUT "shoal.http.timeout" [Service Container] PLAIN Time("such as `2s`; `0` disables it"), "none",
             "how long each attempt waits for response headers before 504; streams are not cut";
     }
     "updates" {
@@ -146,7 +146,7 @@ labels! {
             "the share of requests that may fail beyond the old tasks' share";
         VERIFY_LATENCY "shoal.update.verify.latency" [Service] PLAIN Form("`1.4x` to `100x`, `off`"), "`2x`",
             "how much higher the median and the p90 may be; up to 10 ms is never slow";
-        VERIFY_WAIT "shoal.update.verify.wait" [Service] PLAIN Form("`1s` to `1h`"), "`30s`",
+        VERIFY_WAIT "shoal.update.verify.wait" [Service] PLAIN Time("`1s` to `1h`"), "`30s`",
             "how long a step waits for requests, and for its tasks to listen and warm up";
     }
     "scaling" {
@@ -159,7 +159,7 @@ labels! {
             "target number of in-flight requests per task";
         SCALE_CPU "shoal.scale.cpu" [Service] PLAIN Form("such as `70%` or `150%`"), "none",
             "target CPU use per task, as `docker stats` shows it";
-        SCALE_DOWN_AFTER "shoal.scale.down-after" [Service] PLAIN Form("`1s` to `24h`"), "`5m`",
+        SCALE_DOWN_AFTER "shoal.scale.down-after" [Service] PLAIN Time("`1s` to `24h`"), "`5m`",
             "how long the load must stay low before scaling down";
     }
     "monitoring" {
@@ -167,11 +167,11 @@ labels! {
             "each task is a [Prometheus target](../operate/prometheus.md#scrape-your-services); the default path is `/metrics`";
     }
     "data" {
-        STANDBY "shoal.standby" [Service] GUARD Form("`1s` to `24h`; `none`"), "`none`",
+        STANDBY "shoal.standby" [Service] GUARD Time("`1s` to `24h`; `none`"), "`none`",
             "a second node keeps a [copy of its volumes](../data/standby.md), synced at this interval";
-        STANDBY_TAKEOVER "shoal.standby.takeover" [Service] GUARD Form("two intervals and at least `30s`, up to `168h`"), "manual only",
+        STANDBY_TAKEOVER "shoal.standby.takeover" [Service] GUARD Time("two intervals and at least `30s`, up to `168h`"), "manual only",
             "that node [takes over automatically](../data/standby.md#automatic-failover) if its copy is no older than this";
-        STANDBY_PAUSE "shoal.standby.pause" [Service] PLAIN Form("`1ms` to `1m`"), "`2s`",
+        STANDBY_PAUSE "shoal.standby.pause" [Service] PLAIN Time("`1ms` to `1m`"), "`2s`",
             "a sync that would freeze the task for longer fails";
         BACKUP "shoal.backup" [Service] GUARD Form("as `shoal.schedule`, in UTC or after `CRON_TZ=ZONE`; `none`"), "`none`",
             "when its volumes are [backed up](../data/backup-restore.md)";

@@ -39,7 +39,7 @@ fn table(topic: &str) -> String {
         let places = Vec::from_iter(row.places.iter().map(|place| format!("{place:?}")));
         let value = match row.value {
             Type::Words(words) => format!("`{}`", words.join("`, `")),
-            Type::Form(form) => form.to_owned(),
+            Type::Time(form) | Type::Form(form) => form.to_owned(),
         };
         line([&name, &places.join(", ").to_lowercase(), &value, row.effect, row.default])
     };

@@ -299,3 +299,9 @@ pub struct LogLines {
     #[arg(short, long)]
     pub timestamps: bool,
 }
+
+/// Reads a duration in a flag that Docker does not have.
+fn nanoseconds(text: &str) -> Result<i64, shoal_common::durations::InvalidDuration> {
+    let time = shoal_common::durations::read(text)?;
+    Ok(time.as_nanos().try_into().expect("longer durations are rejected"))
+}

@@ -21,8 +21,7 @@ pub(super) fn policy(spec: &docker::ServiceSpec) -> Result<Option<Policy>, Strin
     }
     let time = |key: &str, least: Duration, most: Duration| {
         let Some(text) = label(spec, key) else { return Ok(None) };
-        let nanos = durations::parse(&text.to_ascii_lowercase()).ok();
-        let time = nanos.and_then(|nanos| nanos.try_into().ok()).map(Duration::from_nanos);
+        let time = durations::read(text).ok();
         time.filter(|time| (least..=most).contains(time)).map(Some).ok_or_else(|| {
             let [least, most] = [least, most].map(protection::span);
             format!("invalid label {key}={text}: expected a time from {least} to {most}")

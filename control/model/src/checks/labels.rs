@@ -161,7 +161,7 @@ fn flag(text: &str) -> Option<bool> {
 }
 
 fn time(text: &str) -> Option<Duration> {
-    let time = Duration::from_nanos(shoal_common::durations::parse(text).ok()?.try_into().ok()?);
+    let time = shoal_common::durations::read(text).ok()?;
     TIMES.contains(&time).then_some(time)
 }
 

@@ -14,8 +14,7 @@ const ESTABLISHED: &str = "01";
 
 /// How long a task of a service with these labels waits.
 pub(crate) fn limit(labels: &BTreeMap<String, String>) -> Duration {
-    let nanos = labels.get(LABEL).and_then(|text| durations::parse(text.trim()).ok());
-    nanos.and_then(|nanos| nanos.try_into().ok()).map_or(DEFAULT_LIMIT, Duration::from_nanos)
+    labels.get(LABEL).and_then(|text| durations::read(text).ok()).unwrap_or(DEFAULT_LIMIT)
 }
 
 /// Waits until the network namespace of a process has no connection from a proxy.

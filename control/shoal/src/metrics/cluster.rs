@@ -92,9 +92,9 @@ pub(super) fn standbys(
             let labels = [volume.as_str(), pair.standby.as_str(), service];
             ready.with_label_values(&labels).set(pair.age.is_some().into());
             if let Some(protection) = protection
-                && let Ok(nanos) = durations::parse(&word(&protection.labels[STANDBY]))
+                && let Ok(interval) = durations::read(&word(&protection.labels[STANDBY]))
             {
-                intervals.with_label_values(&labels).set(nanos / NANOS_PER_SECOND);
+                intervals.with_label_values(&labels).set(interval.as_secs().try_into()?);
             }
             if let Some(age) = pair.age {
                 ages.with_label_values(&labels).set(age.try_into()?);

@@ -92,7 +92,7 @@ impl OwnLabels {
             HTTP_ALLOW => self.allowed = list(value, values::subnet)?,
             HTTP_RESOLVER if value.trim().is_empty() => return Err("it is empty".to_owned()),
             HTTP_RESOLVER => self.resolver = Some(value.trim().to_owned()),
-            HTTP_DRAIN => drop(values::go_duration(value.trim())?),
+            HTTP_DRAIN => drop(values::duration(value)?),
             _ if resembles_guard(label) => {
                 return Err("it is unknown, and may be an access-control label".to_owned());
             }

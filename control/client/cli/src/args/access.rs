@@ -56,12 +56,9 @@ pub struct TokenCreate {
     pub expires: u64,
 }
 
-/// Go's durations have no days.
 fn seconds(text: &str) -> Result<u64, String> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
-    let of_go = || u64::try_from(shoal_common::durations::parse(text).ok()? / 1_000_000_000).ok();
-    let seconds = days.map(|days| u64::from(days) * 86_400).or_else(of_go);
-    seconds.ok_or_else(|| "specify a duration such as 12h or 30d".to_owned())
+    let time = shoal_common::durations::read(text);
+    time.map(|time| time.as_secs()).map_err(|_| "specify a duration such as 12h or 30d".to_owned())
 }
 
 /// Flags of `audit`.

@@ -1,9 +1,8 @@
 //! `ban` and `unban`.
 
 use clap::{Args, Subcommand};
+use shoal_common::durations;
 use std::path::PathBuf;
-
-const NANOS: u64 = 1_000_000_000;
 
 /// `ban`.
 #[derive(Args, Clone, Debug)]
@@ -57,16 +56,12 @@ pub struct BannedClients {
     pub file: Option<PathBuf>,
 }
 
-/// Reads a duration of Go, which may begin with days. Parts of a second are rounded up.
+/// Parts of a second are rounded up.
 fn seconds(text: &str) -> Result<u64, String> {
-    let read = || {
-        let (days, rest) = text.split_once('d').unwrap_or(("0", text));
-        let nanos = if rest.is_empty() { 0 } else { crate::durations::parse(rest).ok()? };
-        let days: u32 = days.parse().ok()?;
-        Some(u64::from(days) * 86_400 + nanos.unsigned_abs().div_ceil(NANOS))
-    };
-    let advice = "specify a positive duration with a unit, such as 90s, 1h30m or 7d";
-    read().filter(|seconds| *seconds > 0).ok_or_else(|| advice.to_owned())
+    match durations::read(text).map(durations::seconds_up) {
+        Ok(seconds @ 1..) => Ok(seconds),
+        _ => Err("specify a positive duration, such as 90s, 1h30m or 7d".to_owned()),
+    }
 }
 
 #[cfg(test)]
@@ -74,10 +69,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ban_lasts_for_days_or_for_a_duration_of_go() {
-        let read = ["1h", "7d", "1d12h", "500ms"].map(|text| seconds(text).unwrap());
-        assert_eq!(read, [3_600, 604_800, 129_600, 1]);
-        for wrong in ["", "0", "0s", "60", "-1h", "d", "1day"] {
+    fn a_ban_lasts_for_a_positive_duration() {
+        let read = ["1h", "7d", "1d12h", "500ms", "60"].map(|text| seconds(text).unwrap());
+        assert_eq!(read, [3_600, 604_800, 129_600, 1, 60]);
+        for wrong in ["", "0", "0s", "-1h", "d", "1day"] {
             assert!(seconds(wrong).is_err(), "{wrong}");
         }
     }

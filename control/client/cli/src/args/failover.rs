@@ -68,7 +68,8 @@ pub struct AlertAdd {
 }
 
 fn seconds(text: &str) -> Result<u32, String> {
-    let seconds = u32::try_from(shoal_common::durations::parse(text)? / 1_000_000_000);
+    let time = shoal_common::durations::read(text).map_err(|error| error.to_string())?;
+    let seconds = u32::try_from(time.as_secs());
     seconds.ok().filter(|seconds| *seconds > 0).ok_or_else(|| "expected at least 1s".to_owned())
 }
 

@@ -2,6 +2,7 @@
 
 use super::{FormatFlag, Output};
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use shoal_common::durations;
 use std::{net::IpAddr, path::PathBuf};
 
 /// Commands below `http`.
@@ -128,7 +129,7 @@ pub enum PortChallenge {
 #[derive(Args, Clone, Debug)]
 pub struct NodesWait {
     /// Time for all nodes to apply the change; 0 does not wait (ns|us|ms|s|m|h)
-    #[arg(long, default_value = "30s", value_parser = crate::durations::parse)]
+    #[arg(long, default_value = "30s", value_parser = super::nanoseconds)]
     pub timeout: i64,
 }
 
@@ -200,12 +201,10 @@ pub struct ResolverAdd {
 }
 
 impl ResolverAdd {
-    /// A duration, rounded up. A number alone is seconds, as for Traefik.
+    /// A duration, rounded up.
     pub(crate) fn seconds(text: &str) -> Result<u32, String> {
-        text.parse().or_else(|_| {
-            let seconds = crate::durations::parse(text)?.unsigned_abs().div_ceil(1_000_000_000);
-            u32::try_from(seconds).map_err(|_| format!("{text} is too long"))
-        })
+        let time = durations::read(text).map_err(|error| error.to_string())?;
+        u32::try_from(durations::seconds_up(time)).map_err(|_| format!("{text} is too long"))
     }
 }
 

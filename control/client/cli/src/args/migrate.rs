@@ -28,7 +28,7 @@ pub struct Migrate {
     #[arg(long)]
     pub ignore_docker_user: bool,
     /// Time to wait for each service's tasks to start or stop (ns|us|ms|s|m|h)
-    #[arg(long, default_value = "5m", value_parser = crate::durations::parse)]
+    #[arg(long, default_value = "5m", value_parser = super::nanoseconds)]
     pub timeout: i64,
 }
 

@@ -39,7 +39,7 @@ pub enum NetworkCommand {
         /// Guest name; network policies refer to it as guest.NAME
         name: String,
         /// Time until the invitation expires; 0 means until you revoke it
-        #[arg(long = "for", value_name = "DURATION", default_value = "24h", value_parser = shoal_common::durations::parse)]
+        #[arg(long = "for", value_name = "DURATION", default_value = "24h", value_parser = super::nanoseconds)]
         duration: i64,
         /// Where the guest reaches this manager, if not at its advertised address
         #[arg(long, value_name = "HOST[:PORT]")]

@@ -53,8 +53,6 @@ pub struct Upgrade {
 }
 
 fn positive_duration(text: &str) -> Result<Duration, String> {
-    match u64::try_from(crate::durations::parse(text)?) {
-        Ok(nanos) if nanos > 0 => Ok(Duration::from_nanos(nanos)),
-        _ => Err("the duration must be positive".to_owned()),
-    }
+    let time = shoal_common::durations::read(text).map_err(|error| error.to_string())?;
+    if time.is_zero() { Err("the duration must be positive".to_owned()) } else { Ok(time) }
 }

@@ -137,7 +137,7 @@ pub struct StackRollout {
     #[arg(long)]
     pub dry_run: bool,
     /// Stop waiting if no new task comes up for this long (0: never)
-    #[arg(long, default_value = "5m", value_parser = crate::durations::parse)]
+    #[arg(long, default_value = "5m", value_parser = super::nanoseconds)]
     pub timeout: i64,
     /// Wait only for what depends_on asks, and not for the stack services to converge
     #[arg(short, long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]

@@ -1,9 +1,10 @@
 //! Rejects load-balancing labels that clients would bypass, or that a node would ignore.
 use super::{Verdict, check};
 use crate::error::invalid;
+use shoal_common::durations;
 use shoal_decisions::network_of;
 use shoal_labels::{
-    CANARY_OF, CHECK, GROUP, HTTP_PORTS, PREFER, SCALE_MIN, SECOND_NAME, TRANSPORT, WAIT,
+    CANARY_OF, CHECK, GROUP, HTTP_PORTS, PREFER, SCALE_MIN, SECOND_NAME, TRANSPORT, Type, WAIT,
 };
 use shoal_model::{
     NodeNetwork, ServiceOptions, State, Transport, attachments, checks::MAX_MEMBERS, docker,
@@ -12,6 +13,7 @@ use shoal_model::{
 
 /// `id` is the service's, if it exists.
 pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -> Verdict {
+    readable_times(state, id, spec)?;
     let options = options_of(spec);
     if options.is_checked {
         needs_balancer(state, spec, CHECK)?;
@@ -32,6 +34,31 @@ pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceS
         group(state, id, spec, &options)?;
     }
     options.second_name().map_or(Ok(()), |name| added_name(state, spec, SECOND_NAME, name))
+}
+
+/// Nodes of 0.5.0 read only Go's format. They would withdraw every task of a service whose check
+/// has another one.
+fn readable_times(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -> Verdict {
+    let present = id.and_then(|id| state.services.get(id));
+    let times = shoal_labels::ALL.iter().filter(|row| matches!(row.value, Type::Time(_)));
+    // Earlier versions already accept a number of seconds for this one.
+    for row in times.filter(|row| row.name != shoal_labels::HTTP_TIMEOUT) {
+        let Some(value) = label(spec, row.name) else { continue };
+        let is_new_format = durations::read(value).is_ok() && durations::parse(value).is_err();
+        if !is_new_format || present.is_some_and(|old| label(&old.spec, row.name) == Some(value)) {
+            continue;
+        }
+        let nodes = state.nodes.values().filter_map(|node| node.description.as_ref());
+        let earlier = nodes.filter(|node| !node.knows_local_policies);
+        if let Some(nodes) = some_of(earlier.map(|node| &node.hostname)) {
+            return Err(invalid(format!(
+                "label {}: node {nodes} has an earlier version, which may not read {value:?}: \
+                 write it like 90s or 1h30m, or upgrade that node first",
+                row.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn options_of(spec: &docker::ServiceSpec) -> ServiceOptions {
