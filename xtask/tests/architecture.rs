@@ -65,6 +65,16 @@ fn siblings_do_not_use_each_other() {
 }
 
 #[test]
+fn features_plug_into_the_api_and_the_nodes_and_not_the_other_way_round() {
+    for (directory, used) in crates() {
+        if directory.starts_with("control/api/") || directory.starts_with("control/node/") {
+            let feature = used.iter().find(|used| used.starts_with("control/features/"));
+            assert_eq!(feature, None, "{directory}");
+        }
+    }
+}
+
+#[test]
 fn stack_files_know_neither_the_commands_nor_the_daemon() {
     let allowed = ["runtime/common", "runtime/labels", "control/model", "control/template"];
     let used = &crates()["control/client/stackfile"];

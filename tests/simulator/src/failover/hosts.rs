@@ -1,4 +1,4 @@
-//! What the hosts do, like `control/features/volume-copies` and `control/features/floating-addresses`.
+//! What the hosts do, like `control/node/volume-copies` and `control/features/floating-addresses`.
 use super::{HOSTS, Night, VOLUME};
 use crate::volumes::VolumeCopy;
 use shoal_decisions::{

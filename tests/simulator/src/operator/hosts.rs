@@ -1,4 +1,4 @@
-//! The hosts' disks, like `runtime/volumes` and `control/features/volume-copies`, and the tasks that write to them.
+//! The hosts' disks, like `runtime/volumes` and `control/node/volume-copies`, and the tasks that write to them.
 use super::{Site, index_of, routine::is_mistyped};
 use crate::volumes::VolumeCopy;
 use shoal_common::kept_volumes::{KeptName, Reason, TIME_FORMAT};

@@ -1,4 +1,4 @@
-//! What nodes do on the leader's calls, like `control/features/volume-copies`.
+//! What nodes do on the leader's calls, like `control/node/volume-copies`.
 //!
 //! A pass goes on when the leader has left, until the target accepts another transfer.
 use super::{Place, VolumeEvent, name_of};
