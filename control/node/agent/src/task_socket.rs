@@ -27,6 +27,11 @@ impl TaskSocket {
     }
 }
 
+/// Whether clients outside the task's namespace can connect to a listener.
+pub(crate) fn is_for_clients(listener: &Listener) -> bool {
+    !listener.at.ip().to_canonical().is_loopback()
+}
+
 /// Where the task serves a port. Shoal's own listeners in its namespace do not count.
 pub(crate) fn listening_address(listeners: &[Listener], port: u16) -> Option<SocketAddr> {
     let listener = listeners.iter().find(|it| it.at.port() == port && is_of_container(it))?;
@@ -41,6 +46,20 @@ pub(crate) fn listening_address(listeners: &[Listener], port: u16) -> Option<Soc
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clients_cannot_connect_to_a_loopback_address() {
+        for (at, expected) in [
+            ("127.0.0.1:80", false),
+            ("[::1]:80", false),
+            ("[::ffff:127.0.0.1]:80", false),
+            ("[::]:80", true),
+            ("10.0.1.5:80", true),
+        ] {
+            let listener = Listener { at: at.parse().unwrap(), interface: 0, inode: 1 };
+            assert_eq!(is_for_clients(&listener), expected, "{at}");
+        }
+    }
 
     #[test]
     fn the_name_server_does_not_answer_for_a_task() {
