@@ -4,7 +4,7 @@
 //! differences, without reading the whole state.
 use crate::relays::{Reach, relays};
 use crate::{
-    liveness::serves,
+    serving::is_backend,
     spec::{network_of, node_local_networks},
     volumes::own_volumes,
 };
@@ -101,17 +101,6 @@ pub(crate) fn may_have_container(task: &Task) -> bool {
 /// for some seconds, and its peers must receive that. Then the task's addresses are released.
 pub(crate) fn is_announced(task: &Task) -> bool {
     task.is_assigned() && task.status.state != TaskState::Orphaned && task.times.released.is_none()
-}
-
-/// Whether the task is a backend: running, healthy, not stopping, and on a node that serves.
-pub(crate) fn is_backend(state: &State, task: &Task) -> bool {
-    let node = task.node_id.as_ref().and_then(|id| state.nodes.get(id));
-    if node.is_some_and(|node| !serves(state.services.get(&task.service_id), node)) {
-        return false;
-    }
-    let unhealthy = task.status.container.as_ref().is_some_and(|c| c.unhealthy);
-    let wanted = task.desired == TaskState::Running || bugs::active(Bug::KeepBackend);
-    task.status.state == TaskState::Running && wanted && !unhealthy
 }
 
 /// The short id and the host name of a task's container. They are names from its start, since the

@@ -48,6 +48,7 @@ mod rotation;
 mod scaler;
 mod scheduler;
 mod schedules;
+mod serving;
 mod slow_start;
 mod spec;
 mod stale_nodes;

@@ -12,7 +12,8 @@ pub use sight::Sight;
 
 use load::{CpuUse, InProgress, REQUEST_HORIZON};
 use shoal_labels::name;
-use shoal_model::{
+use crate::serving::{Serving, is_backend};
+use shoal_model::{ServiceOptions, 
     Change, Fault, Finding, Object, ObjectKind, Scaling, Service, Severity, State, Task, TaskState,
     Timestamp, UpdateState, replicas_of, set_replicas,
 };
@@ -30,7 +31,8 @@ const TOLERANCE: f64 = 1.1;
 /// The replicas rise to twice the running tasks, or by this many. Requests pile up while tasks start, and
 /// would ask for far more than is needed afterwards.
 const MIN_STEP: u64 = 4;
-/// Too much load, or requests that cannot be counted, are a fault after this time.
+/// Too much load, or requests that cannot be counted, are a fault after this time. A withdrawn task
+/// no longer counts as warming up after it.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 /// The load of all services that are scaled. It lasts for one term, and is bounded by their number and
@@ -65,6 +67,8 @@ struct Scaled {
     gap: Option<(Timestamp, Gap)>,
     /// What its load needed at the last decision, if all of that was known.
     need: Option<u64>,
+    /// Since when each running task passes no readiness check, by its ID.
+    withdrawn_since: BTreeMap<String, Timestamp>,
 }
 
 impl Scaler {
@@ -97,6 +101,7 @@ impl Scaler {
             overload: None,
             gap: None,
             need: None,
+            withdrawn_since: BTreeMap::new(),
         });
         if scaled.scaling != scaling {
             (scaled.scaling, scaled.held) = (scaling, now);
@@ -121,7 +126,7 @@ impl Scaler {
 
     /// Takes a task's use of CPU, in thousandths.
     pub fn handle_cpu(&mut self, task: &Task, millicores: u64, now: Timestamp) {
-        if let Some(scaled) = self.services.get_mut(&task.service_id).filter(|_| runs(task)) {
+        if let Some(scaled) = self.services.get_mut(&task.service_id).filter(|_| task.is_wanted()) {
             scaled.cpu.add(&task.id, millicores, now);
         }
     }
@@ -198,8 +203,12 @@ impl Scaled {
     fn replicas(&mut self, state: &State, service: &Service, now: Timestamp) -> u64 {
         let Scaling { max, down_after, .. } = self.scaling;
         let present = replicas_of(&service.spec);
-        let running: Vec<&Task> = state.tasks_of_service(&service.id).filter(|t| runs(t)).collect();
+        let tasks = state.tasks_of_service(&service.id);
+        let running: Vec<&Task> = tasks.filter(|task| is_backend(state, task)).collect();
+        let lost = self.lost_capacity(state, service, &running, now);
         let (least, most) = self.load(&running, now);
+        let least = least + lost;
+        let most = most.map(|most| most + lost);
         self.need = most.filter(|_| self.gap.is_none()).map(|most| most.ceil() as u64);
         let exceeds = |replicas: u64| least > replicas as f64 * TOLERANCE;
         let since = self.overload.map_or(now, |(since, _)| since);
@@ -230,6 +239,32 @@ impl Scaled {
         self.scaling.bounded(wanted.max(u64::from(is_used || cannot_be_woken)))
     }
 
+    /// The number of replicas that run, but take no load because they stay withdrawn. It is at most
+    /// the number of ready ones, since more tasks do not help if none becomes ready.
+    fn lost_capacity(
+        &mut self,
+        state: &State,
+        service: &Service,
+        running: &[&Task],
+        now: Timestamp,
+    ) -> f64 {
+        let before = std::mem::take(&mut self.withdrawn_since);
+        let mut ready = 0;
+        for task in running {
+            match Serving::of(state, task) {
+                Serving::Withdrawn => {
+                    let since = before.get(&task.id).copied().unwrap_or(now);
+                    self.withdrawn_since.insert(task.id.clone(), since);
+                }
+                Serving::Ready => ready += 1,
+                Serving::SecondName | Serving::No => {}
+            }
+        }
+        let lasting = self.withdrawn_since.values().filter(|since| now.since(**since) >= PATIENCE);
+        let lost = lasting.count().min(ready);
+        if lost > 0 && ServiceOptions::of(&service.spec).is_single() { 0.0 } else { lost as f64 }
+    }
+
     /// The load as a number of replicas: at least, and at most, if that is known.
     fn load(&mut self, running: &[&Task], now: Timestamp) -> (f64, Option<f64>) {
         let by_requests = self.scaling.requests.map_or(0.0, |each| self.requests.mean(now) / each);
@@ -248,10 +283,6 @@ impl Scaled {
         self.needs.push_back((now, need));
         self.needs.front().map_or(need, |(_, highest)| *highest)
     }
-}
-
-fn runs(task: &Task) -> bool {
-    task.desired == TaskState::Running && task.status.state == TaskState::Running
 }
 
 /// New tasks have the present specification, and no update watches them. So a release gets more of them

@@ -325,6 +325,13 @@ impl World {
         panic!("the cluster never comes to rest");
     }
 
+    /// Simulates a node's report of a task's readiness checks.
+    pub(crate) fn set_readiness(&mut self, task: &str, readiness: shoal_model::checks::Readiness) {
+        let mut task = self.state.tasks[task].clone();
+        task.status.container.get_or_insert_default().readiness = Some(readiness);
+        self.put(Object::Task(task.into()));
+    }
+
     pub(crate) fn end(&mut self, task: &str, state: TaskState) {
         let mut task = self.state.tasks[task].clone();
         task.status.state = state;

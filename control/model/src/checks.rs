@@ -1,7 +1,7 @@
 //! Readiness checks, which withdraw a task from load balancing without stopping it.
 //!
-//! A task's node runs the checks, and managers relay the results from memory. Results are not part
-//! of the cluster's state, so they need no quorum.
+//! A task's node runs the checks, and managers relay the results from memory, so traffic follows them
+//! without a quorum. The task's status also has their [`Readiness`], for the leader's decisions.
 mod labels;
 
 pub use labels::{Checks, Probe, SecondName};
@@ -50,7 +50,29 @@ pub struct TaskResults {
     pub second: CheckResult,
 }
 
+/// Which names a checked task may serve.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Readiness {
+    /// It passes the main check.
+    Ready,
+    /// It passes only the second check.
+    SecondOnly,
+    /// It passes no check.
+    Withdrawn,
+}
+
 impl TaskResults {
+    /// `None` until the main check has a result.
+    pub fn readiness(&self) -> Option<Readiness> {
+        match self.main {
+            CheckResult::Passed => Some(Readiness::Ready),
+            _ if self.second.has_passed() => Some(Readiness::SecondOnly),
+            CheckResult::Unknown => None,
+            _ => Some(Readiness::Withdrawn),
+        }
+    }
+
     /// The result of one check.
     pub fn of_mut(&mut self, kind: CheckKind) -> &mut CheckResult {
         match kind {

@@ -290,6 +290,11 @@ impl ServiceOptions {
         Ok(options)
     }
 
+    /// The options of a service that a manager has accepted.
+    pub fn of(spec: &docker::ServiceSpec) -> ServiceOptions {
+        ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()))
+    }
+
     /// Reads labels that a manager has accepted. Options that this version does not know are
     /// ignored.
     pub fn from_accepted_labels(labels: &BTreeMap<String, String>) -> ServiceOptions {
@@ -438,6 +443,16 @@ impl ServiceOptions {
     /// The name under which it is balanced together with other services of its stack.
     pub fn group(&self) -> Option<&str> {
         self.checks.as_ref()?.group.as_deref()
+    }
+
+    /// Whether only one of its tasks may get traffic.
+    pub fn is_single(&self) -> bool {
+        self.checks.as_ref().is_some_and(|checks| checks.is_single)
+    }
+
+    /// Whether its policy allows the clients of published ports and routes.
+    pub fn admits_outside(&self) -> bool {
+        self.allow_from.as_ref().is_none_or(|names| names.iter().any(|name| name == OUTSIDE))
     }
 
     /// The name of the tasks that pass the second check.

@@ -14,6 +14,9 @@ pub struct Expectation {
     pub ports: Vec<u16>,
     /// Whether it fails if it does not serve in time. Otherwise it then counts as started.
     pub is_binding: bool,
+    /// Whether they passed no readiness check either, so that it need not pass one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_withdrawn: bool,
 }
 
 /// Reads the value of [`START_TIMEOUT_LABEL`].

@@ -124,6 +124,9 @@ pub struct ContainerStatus {
     /// Its health check has failed finally: it still runs, but is being stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unhealthy: bool,
+    /// What its readiness checks say. `None` without a check, and from nodes of 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readiness: Option<crate::checks::Readiness>,
     /// Those of its routed and published ports at which it has been seen to serve.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub served: Vec<u16>,
@@ -284,6 +287,11 @@ impl PublishedPort {
 }
 
 impl Task {
+    /// Whether the task that it succeeds passed no readiness check.
+    pub fn succeeds_withdrawn_task(&self) -> bool {
+        self.expectation.as_ref().is_some_and(|expected| expected.was_withdrawn)
+    }
+
     /// A slot has recovered from its failures when its task has run for this time.
     pub const RECOVERY_TIME: Duration = Duration::from_secs(120);
 

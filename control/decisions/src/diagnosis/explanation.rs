@@ -6,7 +6,7 @@ use super::{
     reports::{is_to_blame, span},
     services,
 };
-use crate::{liveness::serves, scheduler::candidates, volumes::Volumes};
+use crate::{liveness::serves, scheduler::candidates, serving::Serving, volumes::Volumes};
 use shoal_labels::{ALLOW_FROM, ALLOW_TO, CANARY_WEIGHT, WATCH};
 use shoal_model::{
     ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, PUBLISH_ADDRESSES_LABEL,
@@ -133,6 +133,11 @@ fn why_unused(
         !requested_ports(&service.spec).is_empty() || !host_mode_ports(&service.spec).is_empty();
     if !publishes && cluster_attachments(&service.spec) == 0 {
         return Some("the service has no published port and is on no overlay network".to_owned());
+    }
+    match Serving::of(state, task) {
+        Serving::Withdrawn => return Some("it fails its readiness check".to_owned()),
+        Serving::SecondName => return Some("it passes only its second check".to_owned()),
+        Serving::No | Serving::Ready => {}
     }
     let ejects = |node: &&Node| {
         let mut ejected = health.get(&node.id).into_iter().flat_map(|health| &health.ejected);

@@ -6,7 +6,7 @@ use crate::{
     stale_nodes::StaleNodes,
     volumes::{ClaimEdits, anonymous, moves},
 };
-use shoal_model::{
+use shoal_model::{checks::Readiness, 
     Availability, Change, MadeBy, Meta, Node, Object, ObjectKind, Service, State, Task, TaskState,
     TaskStatus, TaskTimes, Timestamp, docker,
 };
@@ -62,14 +62,20 @@ impl NewTask<'_> {
         is_binding: bool,
     ) -> Self {
         let mut ports = BTreeSet::<u16>::new();
+        let mut was_withdrawn = false;
         for task in earlier {
+            let readiness = task.status.container.as_ref().and_then(|own| own.readiness);
+            was_withdrawn |= match task.times.running {
+                Some(_) => readiness == Some(Readiness::Withdrawn),
+                None => task.succeeds_withdrawn_task(),
+            };
             ports.extend(task.status.container.iter().flat_map(|container| &container.served));
             let inherited = task.expectation.iter().filter(|_| task.times.running.is_none());
             ports.extend(inherited.flat_map(|expectation| &expectation.ports));
         }
         let ports = Vec::from_iter(ports.into_iter().take(shoal_model::MAX_AWAITED_PORTS));
-        let expectation =
-            (!ports.is_empty()).then(|| Box::new(shoal_model::Expectation { ports, is_binding }));
+        let expectation = (!ports.is_empty() || was_withdrawn)
+            .then(|| Box::new(shoal_model::Expectation { ports, is_binding, was_withdrawn }));
         NewTask { expectation, ..self }
     }
 }

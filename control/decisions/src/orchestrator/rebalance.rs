@@ -4,19 +4,21 @@
 //! is in progress or paused. If two nodes differ by two tasks or more, one task moves from the node
 //! with most to the suitable one with fewest. For that, another task is made in its slot for this
 //! node, and the old one stops when the new one runs. A failed move changes nothing, and the
-//! service is not moved for a while. Tasks that are tied to their volumes never move.
+//! service is not moved for a while. Tasks that are tied to their volumes never move, and
+//! neither does a primary.
 use super::{
     plan::{NewTask, Plan, SlotId},
     slots::{self, Slots, live},
 };
-use crate::{filters, generic::Generic, spec::host_ports, volumes::is_tied};
+use crate::{filters, generic::Generic, serving::Serving, spec::host_ports, volumes::is_tied};
 pub use shoal_labels::REBALANCE as REBALANCE_LABEL;
 use shoal_model::{
-    Load, MadeBy, Mode, Node, NodeState, Service, State, Task, TaskState, UpdateStatus,
+    Load, MadeBy, Mode, Node, Service, ServiceOptions, State, Task, TaskState, UpdateStatus,
     bugs::{self, Bug},
     docker,
 };
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet, HashMap},
     time::Duration,
 };
@@ -150,9 +152,8 @@ fn tasks_if_stable<'a>(
     for slot in slots.values() {
         let mut wanted = live(slot);
         let Some(task) = wanted.next() else { continue };
-        let runs = task.status.state == TaskState::Running && task.desired == TaskState::Running;
-        let is_up = plan.node_of(task).is_some_and(|node| node.status.state != NodeState::Down);
-        let steady = runs && is_up && !plan.is_lost(task) && plan.is_current(service, task);
+        let runs = Serving::of(plan.state, task) != Serving::No;
+        let steady = runs && !plan.is_lost(task) && plan.is_current(service, task);
         if !steady || wanted.next().is_some() {
             return None;
         }
@@ -197,7 +198,12 @@ fn next_move<'a>(
         .take(crate::SpreadDescriptor::MAX_LEVELS)
         .collect();
     let (from, to) = find_imbalance(holders.iter().collect(), &spread)?;
-    let task = from.tasks.iter().copied().max_by_key(|t| t.slot)?;
+    let state = plan.state;
+    let task = from.tasks.iter().copied().min_by_key(|t| (Serving::of(state, t), Reverse(t.slot)))?;
+    if Serving::of(state, task) == Serving::Ready && ServiceOptions::of(&service.spec).is_single() {
+        tracing::debug!(task = task.id, "rebalancing leaves a primary where it is");
+        return None;
+    }
     Some((task, to.node))
 }
 

@@ -7,12 +7,15 @@ use super::{
     slots::Slots,
     updater,
 };
-use crate::volumes::{anonymous, claimed_node};
+use crate::{
+    serving::Serving,
+    volumes::{anonymous, claimed_node},
+};
 use shoal_model::{
-    NodeState, Service, State, Task, TaskState,
+    Service, State, Task,
     bugs::{self, Bug},
 };
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas: u64) {
     let mut slots = slots::of(plan, service);
@@ -46,8 +49,8 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas:
     }
 }
 
-/// Slots to remove: first idle ones, then those on the nodes with most tasks, then the highest
-/// numbers. If one slot stays, it is that on the node with the current copy of its volume.
+/// Slots to remove: first those that serve least, then those on the nodes with most tasks, then the
+/// highest numbers. If one slot stays, it is that on the node with the current copy of its volume.
 fn surplus<'a>(
     state: &State,
     service: &Service,
@@ -58,27 +61,22 @@ fn surplus<'a>(
         return Vec::new();
     }
     let wanted = |slot: &[&'a Task]| slots::live(slot).find(|task| !state.awaits_handover(task));
-    let is_silent = |task: &Task| {
-        let node = task.node_id.as_ref().and_then(|id| state.nodes.get(id));
-        node.is_some_and(|node| node.status.state == NodeState::Down)
-    };
-    let idle =
-        |t: Option<&Task>| t.is_none_or(|t| t.status.state != TaskState::Running || is_silent(t));
-    let mut order: Vec<(bool, SlotId<'_>, Option<&str>)> = slots
+    let mut order: Vec<(Reverse<Serving>, SlotId<'_>, Option<&str>)> = slots
         .iter()
         .map(|(slot_id, tasks)| {
-            let task = wanted(tasks);
-            (idle(task), *slot_id, task.and_then(|t| t.node_id.as_deref()))
+            // During an update, an older task of the slot may be the one that serves.
+            let serving = slots::serving(state, tasks);
+            (Reverse(serving), *slot_id, wanted(tasks).and_then(|t| t.node_id.as_deref()))
         })
         .collect();
     order.sort();
     let mut on_node: BTreeMap<Option<&str>, usize> = BTreeMap::new();
-    let mut ranked: Vec<(bool, usize, SlotId<'_>)> = order
+    let mut ranked: Vec<(Reverse<Serving>, usize, SlotId<'_>)> = order
         .into_iter()
-        .map(|(idle, slot_id, node)| {
+        .map(|(serving, slot_id, node)| {
             let rank = on_node.entry(node).or_default();
             *rank += 1;
-            (idle, *rank, slot_id)
+            (serving, *rank, slot_id)
         })
         .collect();
     ranked.sort();

@@ -1,6 +1,7 @@
 //! The tasks of a service by slot, newest first.
 use super::plan::{Plan, SlotId};
-use shoal_model::{Service, Task, TaskState};
+use crate::serving::Serving;
+use shoal_model::{Service, State, Task, TaskState};
 use std::collections::BTreeMap;
 
 pub(super) type Slots<'a> = BTreeMap<SlotId<'a>, Vec<&'a Task>>;
@@ -30,4 +31,9 @@ pub(super) fn live<'a>(slot: &[&'a Task]) -> impl Iterator<Item = &'a Task> {
 /// Whether the task is live: its desired state is `Ready` or `Running`.
 pub(super) fn is_live(task: &Task) -> bool {
     task.desired <= TaskState::Running
+}
+
+/// How much clients depend on the slot.
+pub(super) fn serving(state: &State, slot: &[&Task]) -> Serving {
+    live(slot).map(|task| Serving::of(state, task)).max().unwrap_or(Serving::No)
 }

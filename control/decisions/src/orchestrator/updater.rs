@@ -19,7 +19,7 @@ use super::{
     probation,
     reconcile_slot::{Outdated, waiting_task},
     revision, room, shared_network,
-    slots::{Slots, live},
+    slots::{Slots, live, serving},
 };
 use crate::{port_swaps, spec::nanos, stale_nodes::with_reason};
 use shoal_model::{
@@ -242,12 +242,14 @@ fn continue_update<'a>(
         }
         return;
     }
-    // Idle slots come first, because no client uses them. Services that swap ports go through the
-    // nodes in the same order, or each could wait for the other on a different node.
+    // Idle slots come first, because no client uses them, and a primary comes last. Services that
+    // swap ports go through the nodes in the same order, or each could wait for the other on a
+    // different node.
     left.sort_by_cached_key(|slot| {
         let swapping =
             live(&slots[&slot.slot_id]).find(|old| port_swaps::gives_up_port(plan.state, old));
-        (slot.running, swapping.and_then(Task::occupied_node), slot.slot_id)
+        let serving = serving(plan.state, &slots[&slot.slot_id]);
+        (slot.running, swapping.and_then(Task::occupied_node), serving, slot.slot_id)
     });
     let more = usize::from(bugs::active(Bug::ExceedParallelism));
     let room = settings.parallelism.saturating_sub(under_way).saturating_add(more);

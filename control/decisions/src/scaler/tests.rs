@@ -244,3 +244,13 @@ fn a_service_whose_connections_wait_sleeps_without_a_proxy_once_all_nodes_report
     assert_eq!(cluster.pass(60, 0.0), [0]);
     assert_eq!(cluster.faults(), []);
 }
+
+#[test]
+fn a_task_that_stays_withdrawn_is_no_capacity_but_one_that_warms_up_is() {
+    let mut cluster = Cluster::new(2, &[("requests", "10")]);
+    assert!(cluster.pass(30, 20.0).is_empty());
+    let withdrawn = cluster.world.running("web")[0].id.clone();
+    cluster.world.set_readiness(&withdrawn, shoal_model::checks::Readiness::Withdrawn);
+    assert!(cluster.pass(10, 20.0).is_empty());
+    assert_eq!(cluster.pass(60, 20.0), [3]);
+}

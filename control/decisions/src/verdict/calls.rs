@@ -4,7 +4,8 @@ mod log;
 #[cfg(test)]
 mod tests;
 
-use super::{figures, trial::serves};
+use super::figures;
+use crate::serving::is_backend;
 pub(super) use log::CallLog;
 use log::{TaskLog, Usage};
 use shoal_model::{
@@ -190,5 +191,5 @@ impl Streak {
 fn is_down(state: &State, target: &CallTarget) -> bool {
     let CallTarget::Service { name, .. } = target else { return false };
     let Some(service) = state.service_named(name) else { return false };
-    !state.tasks_of_service(&service.id).any(|task| serves(state, task))
+    !state.tasks_of_service(&service.id).any(|task| is_backend(state, task))
 }

@@ -197,3 +197,22 @@ fn a_release_with_the_old_share_of_4xx_passes_also_under_a_new_leader() {
         assert!(court.status().1.contains("completed and verified"), "{:?}", court.status());
     }
 }
+
+#[test]
+fn a_release_that_fails_the_readiness_check_is_worse_unless_it_may_be_a_replica() {
+    for (is_single, is_worse) in [("false", true), ("true", false)] {
+        let mut court = Court::new(2, |config| config.order = Some(Order::START_FIRST));
+        court.world.set_service("web", |service| {
+            let labels = service.spec.labels.get_or_insert_default();
+            labels.insert("shoal.lb.check".to_owned(), "tcp:80".to_owned());
+            labels.insert("shoal.lb.check.single".to_owned(), is_single.to_owned());
+        });
+        let running = court.world.running("web");
+        let new = running.iter().find(|task| task.spec_version != 1).unwrap().id.clone();
+        court.world.set_readiness(&new, shoal_model::checks::Readiness::Withdrawn);
+        court.pass(70, WELL, NONE);
+        let verification = court.world.of("web").verification().unwrap();
+        assert_eq!(verification.is_worse, is_worse, "{}", verification.figures);
+        assert_eq!(court.versions().iter().filter(|version| **version == 1).count() == 2, is_worse);
+    }
+}

@@ -4,10 +4,12 @@ use super::{
     evidence::{Evidence, Reference, is_burst},
     figures,
     history::{History, PERIOD, PERIOD_ATTEMPTS},
-    is_reachable,
 };
-use crate::orchestrator::monitor;
-use shoal_model::{OutgoingCalls, Service, State, Task, TaskState, Timestamp, Tolerance};
+use crate::{
+    orchestrator::monitor,
+    serving::{Serving, is_backend},
+};
+use shoal_model::{OutgoingCalls, Service, ServiceOptions, State, Task, TaskState, Timestamp, Tolerance};
 use shoal_routes::Tally;
 use std::{collections::BTreeMap, mem};
 
@@ -45,6 +47,8 @@ pub(super) enum Charge {
     Slowness(Group),
     Refusals(u64),
     Calls,
+    /// A new task passes no readiness check, although its predecessor did.
+    Withdrawn,
 }
 
 /// New tasks that are judged together. Those of a step would be lost among all, and all have more attempts.
@@ -130,10 +134,14 @@ fn update_of(service: &Service) -> (u64, Option<Timestamp>) {
     (service.spec_version, service.update_status.as_ref().map(|status| status.began))
 }
 
-pub(super) fn serves(state: &State, task: &Task) -> bool {
-    task.desired == TaskState::Running
-        && task.status.state == TaskState::Running
-        && is_reachable(state, task)
+/// Whether a task of the step fails a readiness check that it should pass.
+fn has_withdrawn_task(state: &State, service: &Service) -> bool {
+    let mut step = state.tasks_of_service(&service.id).filter(|task| service.awaits_verdict(task));
+    let is_worse = |task: &Task| {
+        Serving::of(state, task) == Serving::Withdrawn && !task.succeeds_withdrawn_task()
+    };
+    step.any(is_worse)
+        && ServiceOptions::of(&service.spec).checks.is_some_and(|own| !own.expects_withdrawn_tasks())
 }
 
 impl Trial {
@@ -219,7 +227,7 @@ impl Trial {
         if let Some(stored) = service.verification().filter(|v| v.through != self.through) {
             self.begin_step(stored.through);
         }
-        self.refusals.retain(|id, _| state.tasks.get(id).is_some_and(|task| serves(state, task)));
+        self.refusals.retain(|id, _| state.tasks.get(id).is_some_and(|task| is_backend(state, task)));
         let tasks = || state.tasks_of_service(&service.id);
         let mut awaited = tasks().filter(|task| service.awaits_verdict(task)).peekable();
         let is_starting = |task: &Task| {
@@ -248,6 +256,10 @@ impl Trial {
             return Outcome::Worse(Charge::Rejections(group));
         }
         let Some(lasted) = lasted else { return Outcome::Waiting };
+        // A withdrawn task gets no requests, so nothing else can speak against it.
+        if has_withdrawn_task(state, service) {
+            return if has_waited { Outcome::Worse(Charge::Withdrawn) } else { Outcome::Open };
+        }
         let refusals = self.refusals.values().copied().max().unwrap_or(0);
         let past = history.sum();
         let calls_fail = self.call_outcome == CallOutcome::InDoubt;
@@ -289,6 +301,9 @@ impl Trial {
             Outcome::Worse(Charge::Rejections(group)) => figures::rejections(attempts(group), &old),
             Outcome::Worse(Charge::Slowness(group)) => figures::slowness(attempts(group), &old),
             Outcome::Worse(Charge::Refusals(count)) => figures::refusals(count),
+            Outcome::Worse(Charge::Withdrawn) => {
+                "a new task fails the readiness check that the old one passed".to_owned()
+            }
             _ if !service.has_proxied_requests() => self.calls.figures(),
             _ => figures::both(&self.all.attempts, &old),
         }
@@ -303,7 +318,7 @@ impl Trial {
     }
 
     fn control(&self, state: &State, service: &Service) -> Control {
-        let mut serving = state.tasks_of_service(&service.id).filter(|task| serves(state, task));
+        let mut serving = state.tasks_of_service(&service.id).filter(|task| is_backend(state, task));
         let has_passed = service.verification().is_some_and(|stored| stored.passed > 0);
         let mut has_earlier = false;
         let has_old = serving.any(|task| {

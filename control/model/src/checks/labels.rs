@@ -77,6 +77,11 @@ pub enum Probe {
 }
 
 impl Checks {
+    /// Whether a healthy task may pass no check, like a replica beside a primary.
+    pub fn expects_withdrawn_tasks(&self) -> bool {
+        (self.is_single || self.group.is_some()) && self.second.is_none()
+    }
+
     /// Reads the labels that `label` looks up. Returns `None` for a service without a check.
     ///
     /// # Errors

@@ -18,12 +18,16 @@ mod tunnel;
 pub(crate) use peers::ResultFetcher;
 pub(crate) use relay::ResultRelay;
 
-use crate::runner::{Order, RunnerContext};
+use crate::{
+    failure::Failure,
+    readiness::INHERITED,
+    runner::{Order, RunnerContext},
+};
 use damping::Damping;
 use pace::Pace;
 use shoal_model::{
-    AssignedTask, MadeBy, START_TIMEOUT_LABEL,
-    checks::{CheckKind, CheckResult, Checks, Probe},
+    AssignedTask, FailureCause, MadeBy, START_TIMEOUT_LABEL,
+    checks::{CheckKind, CheckResult, Checks, Probe, Readiness},
     start_timeout,
 };
 use std::{convert::Infallible, future::pending, time::Duration};
@@ -44,6 +48,13 @@ pub(crate) struct CheckedTask<'a> {
     pub(crate) container: &'a str,
 }
 
+impl RunnerContext {
+    /// What the checks of a local task say.
+    pub(crate) fn readiness_of(&self, task: &str) -> Option<Readiness> {
+        self.plane.own_check_results().borrow().results.get(task)?.readiness()
+    }
+}
+
 impl CheckedTask<'_> {
     /// Runs until it is dropped. The last results then stay, for the next daemon.
     pub(crate) async fn run(&self, mut orders: watch::Receiver<Order>) -> Infallible {
@@ -62,24 +73,39 @@ impl CheckedTask<'_> {
         }
     }
 
-    /// Holds an update back until its new task can take traffic.
-    pub(crate) async fn wait_during_update(&self) {
-        let Some(checks) = checks_of(self.assigned) else { return };
-        let may_pass_none = checks.is_single && checks.second.is_none();
-        if self.assigned.task.made_by != MadeBy::Update || may_pass_none {
-            return;
+    /// Holds an update or a move back until its new task can take traffic. A move fails if the task
+    /// never can. Whether an update does is up to its verification.
+    pub(crate) async fn wait_until_ready(&self) -> Result<(), Failure> {
+        let task = &self.assigned.task;
+        let Some(checks) = checks_of(self.assigned) else { return Ok(()) };
+        if checks.is_single && checks.second.is_none() {
+            return Ok(());
         }
+        let must_pass = !task.succeeds_withdrawn_task() && !checks.expects_withdrawn_tasks();
+        let (patience, must_pass) = match task.made_by {
+            MadeBy::Rebalance if must_pass => (INHERITED, true),
+            MadeBy::Rebalance | MadeBy::Update => (UPDATE_PATIENCE, false),
+            MadeBy::Scale | MadeBy::Restart => return Ok(()),
+        };
         let label = self.assigned.service_labels.get(START_TIMEOUT_LABEL);
-        let limit = label.and_then(|time| start_timeout(time).ok()).unwrap_or(UPDATE_PATIENCE);
+        let limit = label.and_then(|time| start_timeout(time).ok()).unwrap_or(patience);
         let mut results = self.context.plane.own_check_results();
         let passed = results.wait_for(|all| {
             all.results
                 .get(self.id())
                 .is_some_and(|own| own.main.has_passed() || own.second.has_passed())
         });
-        if timeout(limit, passed).await.is_err() {
-            tracing::debug!(task = self.id(), "the update continues with a withdrawn task");
+        if timeout(limit, passed).await.is_ok() {
+            return Ok(());
         }
+        if must_pass && !limit.is_zero() {
+            let seconds = limit.as_secs();
+            let text =
+                format!("it fails its readiness check, after {seconds} s ({START_TIMEOUT_LABEL})");
+            return Err(Failure::new(FailureCause::NotServing, text));
+        }
+        tracing::debug!(task = self.id(), "a new task counts as started although it is withdrawn");
+        Ok(())
     }
 
     fn id(&self) -> &str {
@@ -91,6 +117,7 @@ impl CheckedTask<'_> {
         let plane = &self.context.plane;
         let Some(checks) = checks else {
             plane.forget_check_results(self.id());
+            self.context.reports.set_readiness(self.id(), None);
             return pending().await;
         };
         let main = shoal_common::boxed(self.repeat(checks, CheckKind::Main, &checks.probe));
@@ -119,6 +146,7 @@ impl CheckedTask<'_> {
             if published.replace(result) != Some(result) {
                 tracing::debug!(task, check = ?kind, %result, "a readiness check has a new result");
                 let previous = self.context.plane.set_check_result(task, kind, result);
+                self.context.reports.set_readiness(task, self.context.readiness_of(task));
                 if previous.has_passed() && !result.has_passed() {
                     tracing::info!(task, check = ?kind, reason = %result, "withdrew a task");
                     self.close_connections(kind, &checks.close).await;

@@ -1,6 +1,6 @@
 //! Task statuses for the manager. A task's latest one is sent at least once, and again in each new session.
 use parking_lot::Mutex;
-use shoal_model::{TaskState, TaskStatus};
+use shoal_model::{TaskState, TaskStatus, checks::Readiness};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::Notify;
 
@@ -33,6 +33,18 @@ impl Reports {
         inner.unsent.insert(task.to_owned());
         drop(inner);
         self.changed.notify_one();
+    }
+
+    /// Queues the status of a running task again if its readiness has changed.
+    pub(crate) fn set_readiness(&self, task: &str, readiness: Option<Readiness>) {
+        let mut inner = self.lock();
+        let running = inner.statuses.get_mut(task).filter(|own| own.state == TaskState::Running);
+        let Some(container) = running.and_then(|status| status.container.as_mut()) else { return };
+        if std::mem::replace(&mut container.readiness, readiness) != readiness {
+            inner.unsent.insert(task.to_owned());
+            drop(inner);
+            self.changed.notify_one();
+        }
     }
 
     /// Queues the status that a task had before the daemon restarted, unless it has one already.

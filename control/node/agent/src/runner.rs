@@ -270,8 +270,11 @@ impl RunnerContext {
         }
         let ports = self.follow_ports(task, id, orders.clone(), before == TaskState::Running);
         let ports = async {
-            if before < TaskState::Running {
-                CheckedTask { context: self, assigned, container: id }.wait_during_update().await;
+            let checked = CheckedTask { context: self, assigned, container: id };
+            if before < TaskState::Running
+                && let Err(failure) = checked.wait_until_ready().await
+            {
+                return failure;
             }
             ports.await
         };
@@ -499,6 +502,7 @@ impl RunnerContext {
             pid,
             exit_code,
             unhealthy: false,
+            readiness: None,
             served: known.map(|container| container.served).unwrap_or_default(),
             ports,
             networks,
@@ -513,7 +517,10 @@ impl RunnerContext {
         failure: Option<Failure>,
         container: Option<ContainerStatus>,
     ) {
-        let container = container.or_else(|| self.reports.get(task).and_then(|s| s.container));
+        let mut container = container.or_else(|| self.reports.get(task).and_then(|s| s.container));
+        if let Some(container) = &mut container {
+            container.readiness = self.readiness_of(task).filter(|_| state == TaskState::Running);
+        }
         let (message, cause) = (message.to_owned(), failure.as_ref().map(|failure| failure.cause));
         let err = failure.map(|failure| shortened(&failure.text)).unwrap_or_default();
         // The container may have ended while no daemon ran.
