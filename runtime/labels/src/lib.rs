@@ -2,16 +2,19 @@
 //! Pure.
 //!
 //! A new label is a row in `table.rs`. The row gives it a constant, its check and its line in the
-//! manual. The code that uses the label reads its value, and refuses a wrong one.
+//! manual. The code that uses the label reads its value, and refuses a wrong one. A label that
+//! affects traffic also has a row in `effects.rs`.
 #![forbid(unsafe_code)]
 
 mod check;
+mod effects;
 mod problem;
 mod spelling;
 mod table;
 mod traefik;
 
 pub use check::{Labels, admit, check, check_service};
+pub use effects::{Effect, FrontendKind, TRAFFIC_LABELS, TrafficLabel};
 pub use problem::{Problem, Weight};
 pub use spelling::resembles_guard;
 pub use table::*;

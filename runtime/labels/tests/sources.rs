@@ -1,5 +1,5 @@
 //! Holds the manual and the other crates against the table.
-use shoal_labels::{ALL, Label, Type};
+use shoal_labels::{ALL, Effect, FrontendKind, Label, TRAFFIC_LABELS, Type};
 use std::{
     env, fs,
     path::{Path, PathBuf},
@@ -26,7 +26,47 @@ fn files(below: &str, extension: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
+/// Each exempt cell has the number of its reason, and a second table follows with the reasons.
+fn effects() -> String {
+    let nouns = FrontendKind::ALL.map(FrontendKind::noun);
+    let mut text =
+        format!("| label | {} |\n|---|{}\n", nouns.join(" | "), "---|".repeat(nouns.len()));
+    for label in &TRAFFIC_LABELS {
+        let cells = FrontendKind::ALL.map(|kind| match label.effect(kind) {
+            Effect::Applies => "yes".to_owned(),
+            Effect::Rejected => "rejected".to_owned(),
+            Effect::Exempt(reason) => {
+                format!("({})", reasons().iter().take_while(|known| **known != reason).count() + 1)
+            }
+        });
+        text += &format!("| `{}` | {} |\n", label.name, cells.join(" | "));
+    }
+    text
+}
+
+fn reasons() -> Vec<&'static str> {
+    let mut reasons = Vec::new();
+    for label in &TRAFFIC_LABELS {
+        for kind in FrontendKind::ALL {
+            if let Effect::Exempt(reason) = label.effect(kind)
+                && !reasons.contains(&reason)
+            {
+                reasons.push(reason);
+            }
+        }
+    }
+    reasons
+}
+
 fn table(topic: &str) -> String {
+    if topic == "effects" {
+        return effects();
+    }
+    if topic == "exemptions" {
+        let rows =
+            (1..).zip(reasons()).map(|(number, reason)| format!("| ({number}) | {reason} |\n"));
+        return "| | no effect, because |\n|---|---|\n".to_owned() + &String::from_iter(rows);
+    }
     let rows = Vec::from_iter(ALL.iter().filter(|row| row.topic == topic));
     let has_places = rows.iter().any(|row| row.places != rows[0].places);
     let shown = [true, has_places, true, true, !rows[0].default.is_empty()];
