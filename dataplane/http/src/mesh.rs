@@ -7,7 +7,7 @@ use crate::{
         snapshot::{PoolPlan, Snapshot},
     },
     serving,
-    upstream::{Peers, Pool},
+    upstream::{Peers, Pool, stable_hash},
     worker::{Seat, Worker},
 };
 use http::request::Parts;
@@ -15,7 +15,6 @@ use shoal_routes::Access;
 use std::{
     cell::{Cell, RefCell},
     collections::HashMap,
-    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     net::TcpStream,
     rc::Rc,
     sync::Arc,
@@ -174,9 +173,7 @@ impl Link {
         let by_weight = || {
             self.lot.update(|lot| (lot + STRIDE) % 100);
             let mut rest = if plan.branches[0].pool.has_affinity {
-                let hash =
-                    BuildHasherDefault::<DefaultHasher>::new().hash_one(&self.caller.about.id);
-                (hash % 100) as i32
+                (stable_hash(&self.caller.about.id) % 100) as i32
             } else {
                 self.lot.get().into()
             };
@@ -184,7 +181,8 @@ impl Link {
                 rest -= i32::from(branch.weight);
                 rest < 0
             });
-            drawn.filter(|(_, way)| way.pool.is_usable(now))
+            // The caller has not asked for this canary, so its policy must not fail the request.
+            drawn.filter(|(_, way)| way.pool.is_usable(now) && way.allows(head))
         };
         named.or_else(by_weight).map(|(_, way)| way)
     }

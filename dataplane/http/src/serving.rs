@@ -143,7 +143,15 @@ async fn speak(client: Rc<Client>, kind: Kind, wire: Wire, ends: Option<Box<Ends
         Kind::Http1 { .. } => http1::serve(client, wire).await,
         Kind::Http2 { .. } => Box::pin(http2::serve(client, wire)).await,
         Kind::Tcp(pool, asks) => {
-            Box::pin(tunnel::serve(client.worker, wire, ends.as_deref(), &pool, asks)).await;
+            Box::pin(tunnel::serve(
+                client.worker,
+                wire,
+                client.address,
+                ends.as_deref(),
+                &pool,
+                asks,
+            ))
+            .await;
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The way of a request to a task: choice, connection, further attempts.
 mod attempt;
-mod canaries;
+pub(crate) mod canaries;
 mod cbc;
 mod departure;
 mod dialer;
@@ -15,7 +15,7 @@ mod session;
 pub(crate) use departure::{Departure, Departures};
 pub(crate) use dialer::{Dialer, Host, Io, Sender, Target};
 pub(crate) use peer::{Lease, Peer};
-pub(crate) use pool::{Peers, Pool, Server};
+pub(crate) use pool::{Peers, Pool, Server, stable_hash};
 pub(crate) use search::{Retry, Search, Source};
 pub(crate) use session::Session;
 
@@ -35,7 +35,7 @@ use http::{
 };
 use hyper::body::Body as _;
 use replay::Replay;
-use std::{borrow::Cow, io, rc::Rc, time::Duration};
+use std::{borrow::Cow, io, net::IpAddr, rc::Rc, time::Duration};
 
 /// A body with `Expect` is sent after this time, if the server says nothing.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -77,6 +77,8 @@ pub(crate) struct Sending<'a> {
     pub(crate) session: Option<&'a Session>,
     /// Whether the client has sent all of the body already.
     pub(crate) has_read_body: bool,
+    /// The client of a route, which may be behind a trusted proxy.
+    pub(crate) visitor: Option<IpAddr>,
 }
 
 impl Sending<'_> {
@@ -110,8 +112,7 @@ pub(crate) async fn forward(
     body: Body,
     sending: &Sending<'_>,
 ) -> Response<Body> {
-    let is_shared = !pool.plan.canaries.is_empty();
-    let pool = if is_shared { canaries::choose(worker, pool, &head.headers) } else { pool };
+    let pool = canaries::choose(worker, pool, &head.headers, sending.visitor);
     let login = sending.session.and_then(|session| session.resume(&pool, sending.link, head));
     let (pool, logged_in) = login.map_or((pool, None), |(pool, peer)| (pool, Some(peer)));
     let mut call = call(worker, &pool);
@@ -128,6 +129,7 @@ pub(crate) async fn forward(
         sending.link.map_or(Source::Outside(sending.meter), |link| Source::Caller(link, head));
     let mut search = Search::new(worker, pool, call, source, sending.retry);
     search.logged_in = logged_in;
+    search.visitor = sending.visitor;
     let logs_in = headers::has_connection_login(&head.headers, AUTHORIZATION);
     let spelling = sending.session.and_then(Session::spelling);
     let status = loop {

@@ -80,6 +80,16 @@ pub struct ServiceTasks {
     pub spill_at: Option<u16>,
     /// Whether it has others, which start or stop. Then a request is worth holding while none serves.
     pub is_changing: bool,
+    /// Whether those others only fail a readiness check. They keep their connections, and requests are held
+    /// only briefly.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_withdrawn: bool,
+    /// Whether all requests of a client go to one task: `shoal.lb.affinity`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_affinity: bool,
+    /// How long a request waits for a task at least: `shoal.lb.wait`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_seconds: Option<u8>,
     /// Whether none serves, and a task waits until another one has stopped.
     pub has_successor: bool,
     /// Whether a request makes the leader start a task if there is none: `shoal.scale.min=0`.

@@ -85,6 +85,7 @@ fn plan(mesh: &Mesh, id: &str, at: &Destination, old: &Snapshot) -> DestinationP
             id: id.to_owned(),
             name: own.name.clone(),
             wakes: tasks.wakes,
+            wait_seconds: tasks.wait_seconds,
             options: options.clone(),
         });
         let members = tasks.serving.iter().map(|(task, address)| {
@@ -109,7 +110,7 @@ fn plan(mesh: &Mesh, id: &str, at: &Destination, old: &Snapshot) -> DestinationP
             service: Some(service.clone()),
             members: members.collect(),
             is_changing: tasks.is_changing,
-            has_affinity: own.has_affinity,
+            has_affinity: called.has_affinity || own.has_affinity,
             ..PoolPlan::default()
         });
         let access = own.access.as_ref().map(|rules| {

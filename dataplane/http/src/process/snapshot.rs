@@ -66,6 +66,8 @@ pub(crate) struct Service {
     pub(crate) name: String,
     /// Whether a request makes a task start if there is none.
     pub(crate) wakes: bool,
+    /// See [`ServiceTasks::wait_seconds`].
+    pub(crate) wait_seconds: Option<u8>,
     pub(crate) options: RequestOptions,
 }
 
@@ -289,7 +291,10 @@ impl Builder {
         let all = self.backends.iter().flatten().chain(of_mesh);
         // A service without a name is not in the node's table, so nothing is known of its tasks.
         let all = all.filter(|(_, tasks)| {
-            tasks.is_changing && tasks.serving.is_empty() && !tasks.name.is_empty()
+            tasks.is_changing
+                && !tasks.is_withdrawn
+                && tasks.serving.is_empty()
+                && !tasks.name.is_empty()
         });
         let gaps = all.map(|(id, tasks)| {
             let since = self.snapshot.gaps.get(id).map_or_else(Instant::now, |gap| gap.since);
@@ -327,7 +332,8 @@ impl Builder {
                         vec![Server::Tasks { service: share.service.clone(), port: *port }];
                     let own = self.plan(name, &Pool { servers, ..pool.clone() }, settings, table);
                     plan.canaries.push((share.clone(), table.pools.len() + of_canaries.len()));
-                    of_canaries.push(Arc::new(PoolPlan { is_canary: true, ..own }));
+                    let has_affinity = plan.has_affinity || own.has_affinity;
+                    of_canaries.push(Arc::new(PoolPlan { is_canary: true, has_affinity, ..own }));
                 }
             }
             pools.push(Arc::new(plan));
@@ -339,6 +345,7 @@ impl Builder {
     fn plan(&self, name: &str, pool: &Pool, settings: &Settings, table: &RouteTable) -> PoolPlan {
         let (mut hosts, mut is_changing, mut first) = (Vec::new(), false, None);
         let mut preferred: HashMap<&str, u32> = HashMap::new();
+        let mut has_affinity = false;
         for server in &pool.servers {
             match server {
                 Server::Outside { host, port } => {
@@ -348,10 +355,12 @@ impl Builder {
                     let tasks = self.backends.as_ref().map(|backends| backends.get(service));
                     is_changing |= tasks.is_none_or(|t| t.is_some_and(|tasks| tasks.is_changing));
                     let Some(tasks) = tasks.flatten() else { continue };
+                    has_affinity |= tasks.has_affinity;
                     let service = Arc::new(Service {
                         id: service.clone(),
                         name: tasks.name.clone(),
                         wakes: tasks.wakes,
+                        wait_seconds: tasks.wait_seconds,
                         options: table.options.get(service).cloned().unwrap_or_default(),
                     });
                     preferred.extend(
@@ -393,7 +402,7 @@ impl Builder {
         PoolPlan {
             name: name.to_owned(),
             service: first,
-            has_affinity: false,
+            has_affinity,
             members: members.collect(),
             is_changing,
             scheme: pool.scheme,

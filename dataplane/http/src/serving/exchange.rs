@@ -95,7 +95,8 @@ pub(super) fn begin(
                 let session =
                     (is_http1 || visit.address == client.address).then_some(&client.session);
                 let meter = record.meter.as_ref().map(|(meter, _)| &**meter);
-                let sending = Sending { upgrade, meter, session, ..Sending::default() };
+                let visitor = Some(visit.address);
+                let sending = Sending { upgrade, meter, session, visitor, ..Sending::default() };
                 match (steps, pool) {
                     (Some(steps), pool) => {
                         Box::pin(steps::run(&client, visit, &steps, pool, head, body, sending))

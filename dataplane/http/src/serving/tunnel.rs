@@ -7,7 +7,8 @@ use crate::{
     worker::Worker,
 };
 use bytes::Bytes;
-use std::{io, rc::Rc, time::Duration};
+use http::HeaderMap;
+use std::{io, net::IpAddr, rc::Rc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
     net::TcpStream,
@@ -25,6 +26,7 @@ const TRANSFER: usize = 16 << 10;
 pub(super) async fn serve(
     worker: &'static Worker,
     client: Wire,
+    visitor: IpAddr,
     ends: Option<&Ends>,
     name: &str,
     asks_for_tls: bool,
@@ -36,8 +38,10 @@ pub(super) async fn serve(
         // The pool has changed meanwhile. Its server would take the client's own header for the proxy's.
         (Some(_), None) => return,
     };
+    let pool = upstream::canaries::choose(worker, pool, &HeaderMap::new(), Some(visitor));
     let call = upstream::call(worker, &pool).map(Call::uncounted);
     let mut search = Search::new(worker, pool, call, Source::Outside(None), Retry::default());
+    search.visitor = Some(visitor);
     let (mut server, mut lease) = loop {
         let Ok((_, lease)) = search.next(None).await else {
             return worker.ledger.handle_tunnel(name, true);

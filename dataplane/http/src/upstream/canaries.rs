@@ -1,12 +1,20 @@
-//! Gives canaries their shares of a route's requests.
-use super::Pool;
+//! Gives canaries their shares of a route's requests and connections.
+use super::{Pool, stable_hash};
 use crate::{cores::headers, worker::Worker};
 use http::HeaderMap;
-use std::rc::Rc;
+use std::{net::IpAddr, rc::Rc};
 
 /// The pool that gets a request for `pool`. The header counts first, then a cookie that names a task, then
 /// the weights.
-pub(super) fn choose(worker: &Worker, pool: Rc<Pool>, request: &HeaderMap) -> Rc<Pool> {
+pub(crate) fn choose(
+    worker: &Worker,
+    pool: Rc<Pool>,
+    request: &HeaderMap,
+    visitor: Option<IpAddr>,
+) -> Rc<Pool> {
+    if pool.plan.canaries.is_empty() {
+        return pool;
+    }
     // The indices are those of the pool's own table.
     let present = match pool.generation == worker.generation() {
         true => pool,
@@ -26,7 +34,13 @@ pub(super) fn choose(worker: &Worker, pool: Rc<Pool>, request: &HeaderMap) -> Rc
     let by_header = canaries().find(|(share, _)| share.header.as_ref().is_some_and(is_sent));
     let by_cookie = || canaries().find(|(share, pool)| share.weight > 0 && has_task(pool));
     let by_weight = || {
-        let mut rest = (!has_task(&present)).then(|| rand::random_range(0..100))?;
+        if has_task(&present) {
+            return None;
+        }
+        let mut rest = match visitor.filter(|_| plan.has_affinity) {
+            Some(visitor) => (stable_hash(visitor) % 100) as i32,
+            None => rand::random_range(0..100),
+        };
         canaries().find(|(share, _)| {
             rest -= i32::from(share.weight);
             rest < 0

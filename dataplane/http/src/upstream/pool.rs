@@ -10,7 +10,8 @@ use shoal_routes::Tally;
 use std::{
     cell::{Cell, RefCell},
     collections::HashMap,
-    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash},
+    net::IpAddr,
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -57,6 +58,11 @@ impl Peers {
     }
 }
 
+/// The same on all workers and nodes.
+pub(crate) fn stable_hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
+}
+
 pub(crate) struct Pool {
     pub(crate) plan: Arc<PoolPlan>,
     pub(super) peers: Vec<Rc<Peer>>,
@@ -79,11 +85,9 @@ impl Pool {
     ) -> Pool {
         // Rendezvous hashing: all workers agree, and a caller moves only when it must.
         let order = caller.filter(|_| plan.has_affinity).map(|caller| {
-            let hasher = BuildHasherDefault::<DefaultHasher>::new();
             let mut order: Vec<_> = (0..peers.len()).collect();
-            order.sort_by_cached_key(|at| {
-                hasher.hash_one((&caller.about.id, peers[*at].target.name()))
-            });
+            order
+                .sort_by_cached_key(|at| stable_hash((&caller.about.id, peers[*at].target.name())));
             order
         });
         let has_preferred = plan.members.iter().any(|member| member.preferred_below > 0);
@@ -107,7 +111,14 @@ impl Pool {
     }
 
     /// One of the usable members: a preferred one that is fit, else any that is fit, else any.
-    pub(super) fn choose(&self, now: Duration, is_usable: impl Fn(usize) -> bool) -> Option<usize> {
+    /// `visitor` is the client of a route.
+    pub(super) fn choose(
+        &self,
+        now: Duration,
+        visitor: Option<IpAddr>,
+        is_usable: impl Fn(usize) -> bool,
+    ) -> Option<usize> {
+        let visitor = visitor.filter(|_| self.plan.has_affinity);
         let choice = Choice::new(self.peers.len(), |at| &self.peers[at].server.standing, now);
         let mut rounds = [(true, true), (false, true), (false, false)]
             .into_iter()
@@ -118,9 +129,12 @@ impl Pool {
                     && is_usable(at)
                     && (!only_fit || choice.is_fit(at))
             };
-            match &self.order {
-                Some(order) => order.iter().copied().find(|at| is_candidate(*at)),
-                None => choice.by_turn(&self.turn, rand::random, is_candidate),
+            match (&self.order, visitor) {
+                (Some(order), _) => order.iter().copied().find(|at| is_candidate(*at)),
+                (None, Some(visitor)) => (0..self.peers.len())
+                    .filter(|at| is_candidate(*at))
+                    .min_by_key(|at| stable_hash((visitor, self.peers[*at].target.name()))),
+                (None, None) => choice.by_turn(&self.turn, rand::random, is_candidate),
             }
         });
         if let (ejections @ 1.., Some(account)) = (choice.ejections.get(), &self.account) {

@@ -10,7 +10,7 @@ use crate::{
     worker::{Meter, Worker},
 };
 use http::{Method, StatusCode, request::Parts};
-use std::{io, rc::Rc, time::Duration};
+use std::{io, net::IpAddr, rc::Rc, time::Duration};
 use tokio::time::timeout;
 
 /// Requests of one worker that wait for a task. Further ones get 503.
@@ -52,6 +52,8 @@ pub(crate) struct Search<'a> {
     pub(crate) call: Option<Call>,
     /// The server at which the client has a login, and which is chosen if it can be.
     pub(super) logged_in: Option<Rc<Peer>>,
+    /// The client of a route, for its affinity.
+    pub(crate) visitor: Option<IpAddr>,
     worker: &'static Worker,
     source: Source<'a>,
     retry: Retry,
@@ -94,6 +96,7 @@ impl<'a> Search<'a> {
             begun: call.as_ref().map(|call| call.started),
             call,
             logged_in: None,
+            visitor: None,
             worker,
             source,
             retry,
@@ -211,7 +214,7 @@ impl<'a> Search<'a> {
             .into_iter()
             .chain(known)
             .find(|index| is_usable(*index))
-            .or_else(|| self.pool.choose(now, is_usable))
+            .or_else(|| self.pool.choose(now, self.visitor, is_usable))
     }
 
     fn begin_attempt(&mut self, index: usize, now: Duration) -> Lease {
@@ -252,6 +255,7 @@ impl<'a> Search<'a> {
     fn deadline(&mut self, now: Duration) -> Duration {
         let tuning = &self.worker.shared.tuning;
         let time = if self.wakes() { tuning.wake } else { tuning.hold };
+        let time = time.max(self.wait());
         *self.deadline.get_or_insert(now + time)
     }
 
@@ -291,13 +295,19 @@ impl<'a> Search<'a> {
         self.pool.plan.service.as_ref().is_some_and(|service| service.wakes)
     }
 
+    /// How long the service's label asks clients to wait for a task.
+    fn wait(&self) -> Duration {
+        let seconds = self.pool.plan.service.as_ref().and_then(|service| service.wait_seconds);
+        Duration::from_secs(seconds.map_or(0, u64::from))
+    }
+
     /// A task may count as serving before it listens, as at a port that only a config names.
     fn may_get_better(&self) -> bool {
         let plan = &self.pool.plan;
         let is_misconfigured = self.failure == Some(StatusCode::INTERNAL_SERVER_ERROR);
         !self.has_left()
             && (plan.is_changing
-                || (plan.members.is_empty() && self.wakes())
+                || (plan.members.is_empty() && (self.wakes() || !self.wait().is_zero()))
                 || (!is_misconfigured && self.tried.iter().any(|peer| peer.target.is_task()))
                 || plan.members.iter().any(|member| member.health() == Health::Unknown))
     }

@@ -264,6 +264,25 @@ async fn a_canary_gets_its_share_of_a_route_while_it_has_a_task_that_listens() {
 }
 
 #[tokio::test]
+async fn affinity_keeps_a_visitor_at_one_task_of_the_service_or_its_canary() {
+    for weight in [0, 50, 100] {
+        let mut tasks = Vec::new();
+        for _ in 0..4 {
+            tasks.push(Task::new().await);
+        }
+        let mut f = Fixture::new(&[&tasks[0], &tasks[1]]).await;
+        let app = f.backends.get_mut("app").unwrap();
+        app.has_affinity = true;
+        app.canaries = vec![Share { service: "next".into(), weight, header: None }];
+        f.serve("next", &[&tasks[2], &tasks[3]]).await;
+        for _ in 0..20 {
+            assert_eq!(Client::one(f.at).await.ask("GET app/", &[]).await.status, 200);
+        }
+        assert_eq!(tasks.iter().filter(|task| task.requests() > 0).count(), 1, "{weight}");
+    }
+}
+
+#[tokio::test]
 async fn only_a_safe_request_leaves_a_task_whose_node_has_fallen_silent() {
     let (silent, other) = (Task::deaf(), Task::new().await);
     let listener = silent.bind().await;

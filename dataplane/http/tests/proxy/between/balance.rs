@@ -145,6 +145,7 @@ async fn a_canary_gets_its_weight_and_its_header_and_nothing_while_it_has_no_tas
     f.service("next").access = Some(Vec::new());
     f.serve("next", &[&new]).await;
     assert_eq!((ask(&mut client, 1, &named).await[0], old.requests()), (403, 100));
+    assert_eq!(ask(&mut client, 100, &[]).await, [200; 100]);
 }
 
 #[tokio::test]
