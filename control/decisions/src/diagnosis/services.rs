@@ -13,8 +13,8 @@ use crate::{
 };
 use shoal_model::{
     Availability, FailureCause, Fault, Finding, Load, Mode, Node, NodeNetwork, NodeState, Service,
-    ServiceTaskCounts, Severity, State, Task, TaskState, TaskStatus, Timestamp, attachments,
-    docker, uses_routing_mesh,
+    ServiceOptions, ServiceTaskCounts, Severity, SharedNetwork, State, Task, TaskState, TaskStatus,
+    Timestamp, attachments, docker, uses_routing_mesh,
 };
 use slots::Slots;
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
@@ -55,7 +55,7 @@ pub(super) fn findings(
         .or_else(|| case.without_node());
     let causes = [case.not_allocated(), unplaced, ended];
     let mut found: Vec<Finding> = causes.into_iter().flatten().collect();
-    if found.is_empty() {
+    if found.is_empty() && !shares_network_of_sleeper(state, service) {
         found.extend(case.not_serving().or_else(|| case.slow()).or_else(|| case.incomplete()));
     }
     found.extend(case.direct_across_nat());
@@ -63,6 +63,14 @@ pub(super) fn findings(
     found.extend(case.paused_update().or_else(|| case.rolled_back_update()));
     found.extend(case.unverified_update());
     found
+}
+
+/// Its task waits for a network namespace that exists only while the owner is awake.
+fn shares_network_of_sleeper(state: &State, service: &Service) -> bool {
+    let shared = SharedNetwork::of_service(&service.spec);
+    shared.and_then(|shared| state.service_named(shared.owner)).is_some_and(|owner| {
+        owner.mode() == Mode::Replicated { replicas: 0 } && ServiceOptions::of(&owner.spec).wakes
+    })
 }
 
 /// Whether no task of the service runs, although one should.
