@@ -15,9 +15,7 @@ use shoal_model::{
     NodeAssignment, NodeTable, Payload, PublishedPort, STACK_NETWORKS_OPTION, Service,
     ServiceOptions, State, TableNetwork, TablePeer, TableService, TableTask, TableTrust, Task,
     TaskState, TaskStatus, TaskTimes, Timestamp, TrustedSubnets, attachments,
-    bugs::{self, Bug},
-    checks::SECOND_VIPS_OPTION,
-    docker, needs, node_options, stack_in,
+    checks::SECOND_VIPS_OPTION, docker, needs, node_options, stack_in,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -363,7 +361,7 @@ fn addresses_on<'a>(
     here
 }
 
-fn services(state: &State, joined: &BTreeSet<&str>) -> Vec<TableService> {
+pub(crate) fn services(state: &State, joined: &BTreeSet<&str>) -> Vec<TableService> {
     let mut tasks: BTreeMap<&str, Vec<TableTask>> = BTreeMap::new();
     for task in state.tasks.values().filter(|t| is_announced(t)) {
         let networks = addresses_on(task.addresses(), joined);

@@ -10,12 +10,12 @@ mod sight;
 pub use load::RequestLoad;
 pub use sight::Sight;
 
+use crate::serving::{Serving, is_backend};
 use load::{CpuUse, InProgress, REQUEST_HORIZON};
 use shoal_labels::name;
-use crate::serving::{Serving, is_backend};
-use shoal_model::{ServiceOptions, 
-    Change, Fault, Finding, Object, ObjectKind, Scaling, Service, Severity, State, Task, TaskState,
-    Timestamp, UpdateState, replicas_of, set_replicas,
+use shoal_model::{
+    Change, Fault, Finding, Object, ObjectKind, Scaling, Service, ServiceOptions, Severity, State,
+    Task, Timestamp, UpdateState, replicas_of, set_replicas,
 };
 use sight::{Gap, SilentNodes};
 use std::{

@@ -4,7 +4,7 @@
 //! have ended. So a task waits if the node has a backend on one of its networks, and an update waits if
 //! the node may send to the old tasks. Both end with the node's grace. The tunnel of a dead host does
 //! not answer, so nothing waits for that.
-use crate::{serving::is_backend, liveness::fails_over_fast, network_of, volumes::has_data};
+use crate::{liveness::fails_over_fast, network_of, serving::is_backend, volumes::has_data};
 use shoal_model::{
     Node, Service, State, Task, TaskState, UpdateStatus, attachments, uses_routing_mesh,
 };

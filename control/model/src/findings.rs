@@ -372,6 +372,9 @@ pub struct ServiceExplanation {
     pub unused: Vec<ExplainedTask>,
     /// What decides who may connect to the service, if anything does.
     pub access: Vec<String>,
+    /// What happens to the traffic at each kind of frontend that the service has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub frontends: Vec<String>,
     /// Sentences on how its replicas follow its load, if they do.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub scaling: Vec<String>,

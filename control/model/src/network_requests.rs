@@ -1,9 +1,5 @@
 //! The networks and published ports that a service's specification requests.
-use crate::{
-    HTTP_HOST_LABEL, docker,
-    options::{ServiceOptions, option_labels},
-    task::PublishedPort,
-};
+use crate::{HTTP_HOST_LABEL, docker, options::ServiceOptions, task::PublishedPort};
 
 /// Networks for the service's tasks. Older clients put them beside the task template.
 pub fn attachments(spec: &docker::ServiceSpec) -> &[docker::NetworkAttachmentConfig] {
@@ -88,16 +84,15 @@ pub fn uses_routing_mesh(spec: &docker::ServiceSpec) -> bool {
         && cluster_attachments(spec) == 0
         && NodeNetwork::exclusive(attachments(spec)).is_none();
     let is_in_group = spec.labels.as_ref().is_some_and(|all| all.contains_key(shoal_labels::GROUP));
-    publishes_ports(spec) || options(spec).canary.is_some() || is_in_group || needs_network
+    publishes_ports(spec)
+        || ServiceOptions::of(spec).canary.is_some()
+        || is_in_group
+        || needs_network
 }
 
 /// Whether there are [`requested_ports`], without reading all of them.
 pub fn publishes_ports(spec: &docker::ServiceSpec) -> bool {
     port_requests(spec).next().is_some()
-}
-
-fn options(spec: &docker::ServiceSpec) -> ServiceOptions {
-    ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()))
 }
 
 /// A requested published port.

@@ -12,7 +12,7 @@ use shoal_model::{
     ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, PUBLISH_ADDRESSES_LABEL,
     PortAddresses, Service, ServiceExplanation, ServiceOptions, ServiceTaskCounts, State, Task,
     TaskState, TaskStatus, TaskTimes, Timestamp, UpdateStatus, cluster_attachments,
-    host_mode_ports, option_labels, requested_ports,
+    host_mode_ports, requested_ports,
 };
 use std::{cell::Cell, sync::Arc};
 
@@ -67,6 +67,7 @@ pub fn explain_service(
             .collect(),
         unused: unused.take(ServiceExplanation::MAX_ENTRIES).collect(),
         access: access(service, &unenforced),
+        frontends: crate::traffic::summary(state, service),
         next_run: service.schedule().map(|status| status.next),
         update: service
             .update_status
@@ -154,8 +155,7 @@ fn why_unused(
 
 /// Labels that decide who may connect, or how many do.
 fn access(service: &Service, unenforced: &[Unenforced]) -> Vec<String> {
-    let labels = option_labels(service.spec.labels.iter().flatten());
-    let options = ServiceOptions::from_accepted_labels(&labels);
+    let options = ServiceOptions::of(&service.spec);
     let mut access = Vec::new();
     let promise = |label: &str, value: &str, promise: String| {
         if unenforced.iter().any(|rule| rule.label == label) {

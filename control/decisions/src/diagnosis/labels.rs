@@ -1,5 +1,6 @@
 //! Stored labels that have no effect.
 use super::{finding, list};
+use crate::traffic::ignored_labels;
 use shoal_labels::{ALLOW_FROM, ALLOW_TO, Labels, Place, Problem, WATCH, Weight, check, word};
 use shoal_model::{
     Fault, Finding, Node, Service, Severity, State, TaskState, borrowed_labels, label_problems,
@@ -7,10 +8,13 @@ use shoal_model::{
 use std::collections::BTreeMap;
 
 pub(super) fn findings(state: &State) -> Vec<Finding> {
-    let services = state.services.values();
-    let mut findings = Vec::from_iter(
-        services.filter_map(|one| worst("service", one.name(), &label_problems(&one.spec))),
-    );
+    let mut findings = Vec::new();
+    for service in state.services.values() {
+        findings.extend(worst("service", service.name(), &label_problems(&service.spec)));
+        for ignored in ignored_labels(state, &service.spec) {
+            findings.extend(worst("service", service.name(), &[ignored]));
+        }
+    }
     findings.extend(state.services.values().filter_map(suspended));
     findings.extend(ignored_by_nodes(state));
     let mut add = |kind: &str, name: &str, place: Place, labels: Labels<'_>| {

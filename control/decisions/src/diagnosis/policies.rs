@@ -3,8 +3,8 @@ use super::finding;
 use crate::policy_gaps::{PolicyGap, access_labels, gaps};
 use shoal_labels::ALLOW_FROM;
 use shoal_model::{
-    Fault, Finding, OUTSIDE, Service, ServiceOptions, Severity, State, Task, TaskState,
-    attachments, host_mode_ports, option_labels, some_of,
+    Fault, Finding, Service, ServiceOptions, Severity, State, Task, TaskState, attachments,
+    host_mode_ports, some_of,
 };
 use std::collections::BTreeSet;
 
@@ -50,10 +50,9 @@ fn running<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &
 
 /// The nodes whose version leaves a task of the service open.
 fn earlier_nodes(state: &State, service: &Service) -> Option<String> {
-    let labels = option_labels(service.spec.labels.iter().flatten());
-    let allowed = ServiceOptions::from_accepted_labels(&labels).allow_from?;
-    let has_closed_ports =
-        !allowed.iter().any(|name| name == OUTSIDE) && !host_mode_ports(&service.spec).is_empty();
+    let options = ServiceOptions::of(&service.spec);
+    options.allow_from.as_ref()?;
+    let has_closed_ports = !options.admits_outside() && !host_mode_ports(&service.spec).is_empty();
     let tasks = running(state, service).filter(|task| has_closed_ports || task.networks.is_empty());
     let nodes =
         tasks.filter_map(|task| state.nodes.get(task.node_id.as_ref()?)?.description.as_ref());

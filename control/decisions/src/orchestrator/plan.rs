@@ -6,9 +6,9 @@ use crate::{
     stale_nodes::StaleNodes,
     volumes::{ClaimEdits, anonymous, moves},
 };
-use shoal_model::{checks::Readiness, 
+use shoal_model::{
     Availability, Change, MadeBy, Meta, Node, Object, ObjectKind, Service, State, Task, TaskState,
-    TaskStatus, TaskTimes, Timestamp, docker,
+    TaskStatus, TaskTimes, Timestamp, checks::Readiness, docker,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

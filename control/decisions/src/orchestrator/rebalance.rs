@@ -199,7 +199,8 @@ fn next_move<'a>(
         .collect();
     let (from, to) = find_imbalance(holders.iter().collect(), &spread)?;
     let state = plan.state;
-    let task = from.tasks.iter().copied().min_by_key(|t| (Serving::of(state, t), Reverse(t.slot)))?;
+    let task =
+        from.tasks.iter().copied().min_by_key(|t| (Serving::of(state, t), Reverse(t.slot)))?;
     if Serving::of(state, task) == Serving::Ready && ServiceOptions::of(&service.spec).is_single() {
         tracing::debug!(task = task.id, "rebalancing leaves a primary where it is");
         return None;

@@ -1,11 +1,11 @@
 //! Updates rows after changes of networks, nodes, services and tasks.
 use super::{OwnRow, Tables, TaskEntry, decrement, versioned_rows::write};
-use crate::serving::is_backend;
 use crate::assignment::{
-    control_port, data_path_port, digest, drain_addr, host_names, is_announced,
-    may_have_container, network, no_relay, other_endpoints, ports_and_options,
+    control_port, data_path_port, digest, drain_addr, host_names, is_announced, may_have_container,
+    network, no_relay, other_endpoints, ports_and_options,
 };
 use crate::relays::{Reach, relays};
+use crate::serving::is_backend;
 use shoal_model::{
     ALL_NODES, ContainerAttachment, MemberRow, NetAddresses, NodeState, PeerRow, Row, RowKey,
     Service, ServiceRow, State, Task,

@@ -9,7 +9,9 @@ use crate::{
     orchestrator::monitor,
     serving::{Serving, is_backend},
 };
-use shoal_model::{OutgoingCalls, Service, ServiceOptions, State, Task, TaskState, Timestamp, Tolerance};
+use shoal_model::{
+    OutgoingCalls, Service, ServiceOptions, State, Task, TaskState, Timestamp, Tolerance,
+};
 use shoal_routes::Tally;
 use std::{collections::BTreeMap, mem};
 
@@ -141,7 +143,9 @@ fn has_withdrawn_task(state: &State, service: &Service) -> bool {
         Serving::of(state, task) == Serving::Withdrawn && !task.succeeds_withdrawn_task()
     };
     step.any(is_worse)
-        && ServiceOptions::of(&service.spec).checks.is_some_and(|own| !own.expects_withdrawn_tasks())
+        && ServiceOptions::of(&service.spec)
+            .checks
+            .is_some_and(|own| !own.expects_withdrawn_tasks())
 }
 
 impl Trial {
@@ -227,7 +231,8 @@ impl Trial {
         if let Some(stored) = service.verification().filter(|v| v.through != self.through) {
             self.begin_step(stored.through);
         }
-        self.refusals.retain(|id, _| state.tasks.get(id).is_some_and(|task| is_backend(state, task)));
+        self.refusals
+            .retain(|id, _| state.tasks.get(id).is_some_and(|task| is_backend(state, task)));
         let tasks = || state.tasks_of_service(&service.id);
         let mut awaited = tasks().filter(|task| service.awaits_verdict(task)).peekable();
         let is_starting = |task: &Task| {
@@ -318,7 +323,8 @@ impl Trial {
     }
 
     fn control(&self, state: &State, service: &Service) -> Control {
-        let mut serving = state.tasks_of_service(&service.id).filter(|task| is_backend(state, task));
+        let mut serving =
+            state.tasks_of_service(&service.id).filter(|task| is_backend(state, task));
         let has_passed = service.verification().is_some_and(|stored| stored.passed > 0);
         let mut has_earlier = false;
         let has_old = serving.any(|task| {

@@ -127,7 +127,8 @@ mod tests {
     /// Ports below 100 are routed.
     fn task(ports: &[u16], inherited: &[u16]) -> Readiness {
         let ports = ports.iter().map(|&port| TaskPort { port, is_routed: port < 100, check: None });
-        let expectation = Expectation { ports: inherited.to_vec(), is_binding: true, was_withdrawn: false };
+        let expectation =
+            Expectation { ports: inherited.to_vec(), is_binding: true, was_withdrawn: false };
         Readiness { ports: ports.collect(), expectation, ..Readiness::default() }
     }
 

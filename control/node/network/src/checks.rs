@@ -6,8 +6,8 @@ mod needs;
 
 pub use needs::{CheckingNode, CheckingNodes, Urgency};
 
-use crate::groups::{Pool, pooled_with};
 use serde::{Deserialize, Serialize};
+use shoal_decisions::traffic::{Pool, pooled_with};
 use shoal_model::{
     Fault, NodeTable, TableService, TableTask,
     checks::{

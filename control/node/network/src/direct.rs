@@ -1,6 +1,6 @@
 //! Services whose clients' packets go from node to node outside the tunnel. Pure.
 use shoal_lb::{DirectTable, Protocol};
-use shoal_model::{NodeTable, OUTSIDE, TableService, Transport};
+use shoal_model::{NodeTable, TableService, Transport};
 use std::net::IpAddr;
 
 /// The published ports of services with transport `direct`, and the IPv4 addresses of the other
@@ -30,14 +30,13 @@ pub(crate) fn has_direct_services(table: &NodeTable) -> bool {
 /// Whether a service's packets may bypass the tunnel. They may not if its policy excludes clients
 /// outside the cluster: the XDP program enforces no policy.
 fn is_direct(service: &TableService) -> bool {
-    let options = &service.options;
-    let open = |names: &Vec<String>| names.iter().any(|name| name == OUTSIDE);
-    options.transport == Transport::Direct && options.allow_from.as_ref().is_none_or(open)
+    service.options.transport == Transport::Direct && service.options.admits_outside()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_model::OUTSIDE;
     use shoal_model::{PublishedPort, ServiceOptions, TablePeer};
 
     fn service(name: &str, published: u16, options: ServiceOptions) -> TableService {

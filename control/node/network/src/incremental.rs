@@ -7,12 +7,12 @@ mod tests;
 pub(crate) use index::Index;
 
 use crate::{
-    groups::GroupId,
     input::Input,
     names::service_parts,
     tables::{Endpoints, LocalEndpoint, NodeLinks, lb_table, links, segments, with_own_networks},
 };
 use index::{Key, keys};
+use shoal_decisions::traffic::GroupId;
 use shoal_lb::LbTable;
 use shoal_model::{NodeTable, ServiceOptions, TablePeer, TableService, TableTask};
 use std::{
@@ -227,7 +227,11 @@ impl<'a> Change<'a> {
         for service in self.services(ids) {
             let limited = service.options.limited.iter().map(|entry| &entry.from);
             let admitted = service.options.allow_from.iter().flatten().chain(limited);
-            named.extend(admitted.flat_map(|name| self.named(service, name)));
+            for name in admitted {
+                named.extend(self.named(service, name));
+                let group = name.to_ascii_lowercase();
+                named.extend(index.find(Key::Group(GroupId::named(service, &group))));
+            }
         }
         let stand_in = |service: &TableService| {
             let here = service.tasks.iter().filter(|task| new.local.contains_key(&task.id));
@@ -240,6 +244,9 @@ impl<'a> Change<'a> {
                 options: ServiceOptions {
                     allow_from,
                     watches_callers: service.options.watches_callers,
+                    // A policy may name it by its group.
+                    checks: service.options.checks.clone(),
+                    stack: service.options.stack.clone(),
                     ..ServiceOptions::default()
                 },
                 tasks: here

@@ -22,7 +22,6 @@ mod checks;
 mod cuts;
 mod direct;
 mod error;
-mod groups;
 mod guests;
 mod host_gateway;
 mod incremental;

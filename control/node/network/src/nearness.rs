@@ -1,7 +1,8 @@
 //! Which tasks of a service are nearest to this node, and when traffic spills over to the rest. Pure.
 pub(crate) mod schedule;
 
-use crate::tables::{Endpoints, NodeLinks, serves};
+use crate::tables::{Endpoints, NodeLinks, may_run, serves};
+use shoal_decisions::traffic::{Backend, FrontendKind, Viewpoint};
 use shoal_model::{TableService, TableTask};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -67,6 +68,14 @@ pub(crate) fn near(
     node: &NodeLinks,
     local: &Endpoints,
 ) -> BTreeSet<String> {
+    near_among(service, service.tasks.iter().filter(|task| serves(task, node, local)), node)
+}
+
+fn near_among<'a>(
+    service: &TableService,
+    serving: impl Iterator<Item = &'a TableTask> + Clone,
+    node: &NodeLinks,
+) -> BTreeSet<String> {
     if service.options.near_limit.is_none() {
         return BTreeSet::new();
     }
@@ -76,7 +85,6 @@ pub(crate) fn near(
         }
         node.nearness.round_trips.get(&task.node_id).copied()
     };
-    let serving = service.tasks.iter().filter(|task| serves(task, node, local));
     let Some(nearest) = serving.clone().filter_map(round_trip).min() else {
         return BTreeSet::new();
     };
@@ -85,44 +93,39 @@ pub(crate) fn near(
     near.map(|task| task.id.clone()).collect()
 }
 
-/// The tasks that get requests first: this node's with `prefer-local`, or else the near ones.
-pub(crate) fn preferred(
-    service: &TableService,
-    node: &NodeLinks,
-    local: &Endpoints,
-) -> BTreeSet<String> {
-    if service.options.prefer_local {
-        let here = service
-            .tasks
-            .iter()
-            .filter(|task| task.node_id == node.node_id && serves(task, node, local));
-        let here: BTreeSet<String> = here.map(|task| task.id.clone()).collect();
-        if !here.is_empty() {
-            return here;
+/// This node's view of the tasks.
+pub(crate) struct Here<'a> {
+    pub(crate) node: &'a NodeLinks,
+    pub(crate) local: &'a Endpoints,
+}
+
+impl Viewpoint for Here<'_> {
+    fn may_run(&self, task: &TableTask) -> bool {
+        may_run(task, self.node, self.local)
+    }
+
+    /// This node's tasks with `prefer-local`, or else the near ones.
+    fn preferred(
+        &self,
+        service: &TableService,
+        kind: FrontendKind,
+        backends: &[Backend<'_>],
+    ) -> BTreeSet<String> {
+        let tasks = backends.iter().map(|backend| backend.task);
+        if service.options.prefer_local && kind != FrontendKind::PublishedPort {
+            let here = tasks.clone().filter(|task| task.node_id == self.node.node_id);
+            let here: BTreeSet<String> = here.map(|task| task.id.clone()).collect();
+            if !here.is_empty() {
+                return here;
+            }
         }
+        // The proxies spill over by their own counts.
+        let is_proxied = matches!(kind, FrontendKind::MeshPort | FrontendKind::Route);
+        if !is_proxied && self.node.nearness.spilling.contains(&service.id) {
+            return BTreeSet::new();
+        }
+        near_among(service, tasks, self.node)
     }
-    near(service, node, local)
-}
-
-/// The tasks behind this node's published ports. Empty means all.
-pub(crate) fn near_for_connections(
-    service: &TableService,
-    node: &NodeLinks,
-    local: &Endpoints,
-) -> BTreeSet<String> {
-    if node.nearness.spilling.contains(&service.id) {
-        return BTreeSet::new();
-    }
-    near(service, node, local)
-}
-
-/// The tasks that a VIP prefers because they are near.
-pub(crate) fn preferred_for_connections(
-    service: &TableService,
-    node: &NodeLinks,
-    local: &Endpoints,
-) -> BTreeSet<String> {
-    &near_for_connections(service, node, local) & &preferred(service, node, local)
 }
 
 #[cfg(test)]

@@ -1,96 +1,172 @@
-//! Load balancer options of services, from their labels. Pure.
-use shoal_lb::{Algorithm, AllowedPort, CanaryEntry, PolicyEntry, ServiceEntry};
-use shoal_model::{HTTP_PORTS_LABEL, NodeTable, OUTSIDE, TableService, is_guest};
+//! Translates the plans of a service's VIPs and published ports into the load balancer's table. Pure.
+use crate::{
+    nearness::Here,
+    tables::{addresses, offers_starting_tasks},
+};
+use shoal_decisions::traffic::{
+    Access, Backend, FrontendKind, Permit, Plan, Resolver, Viewpoint as _, WhenEmpty,
+};
+use shoal_lb::{
+    Algorithm, AllowedPort, BackendEntry, CanaryEntry, LbTable, PolicyEntry, ServiceEntry, VipEntry,
+};
+use shoal_model::{HTTP_PORTS_LABEL, NetAddresses, NodeTable, TableService};
 use shoal_routes::RequestOptions;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the services with options. If any service has a policy, it returns all services, since
-/// the programs then need to know each task's service. `ingress_tasks` has the keys of each
-/// service's serving ingress tasks.
-pub(crate) fn service_entries(
-    table: &NodeTable,
-    ingress_tasks: &BTreeMap<&str, Vec<u32>>,
-    preferred: impl Fn(&TableService) -> BTreeSet<String>,
-) -> Vec<ServiceEntry> {
-    let names = Names::new(table);
-    let mut canaries: BTreeMap<&str, Vec<CanaryEntry>> = BTreeMap::new();
-    for service in &table.services {
-        let Some(canary) = &service.options.canary else { continue };
-        let Some(of) = names.find(service, &canary.of).filter(|of| of.id != service.id) else {
-            continue;
-        };
-        // A published port enforces only the policy of its own service.
-        let reachable = ingress_tasks.get(service.id.as_str()).filter(|_| admits_outside(service));
-        canaries.entry(&of.id).or_default().push(CanaryEntry {
-            service: service.id.clone(),
-            weight: canary.weight,
-            ingress_tasks: reachable.cloned().unwrap_or_default(),
-        });
+/// Translates the plans of one table.
+pub(crate) struct Translator<'a> {
+    resolver: Resolver<'a>,
+    here: Here<'a>,
+    ingress: Option<&'a str>,
+    /// The keys of the tasks that the routing mesh can reach, by their IDs.
+    keys: BTreeMap<String, u32>,
+    /// If any service has a policy, the programs need to know each task's service.
+    has_policy: bool,
+}
+
+impl<'a> Translator<'a> {
+    /// `lb` must have its ingress tasks.
+    pub(crate) fn new(table: &'a NodeTable, here: Here<'a>, lb: &LbTable) -> Translator<'a> {
+        Translator {
+            resolver: Resolver::new(table),
+            here,
+            ingress: table.networks.iter().find(|network| network.ingress).map(|own| &*own.id),
+            keys: lb.ingress_tasks.iter().map(|entry| (entry.task.clone(), entry.key)).collect(),
+            has_policy: table.services.iter().any(|service| service.options.checks_callers()),
+        }
     }
-    let any_policy = table.services.iter().any(|service| service.options.checks_callers());
-    let entries = table.services.iter().map(|service| {
-        let options = &service.options;
-        ServiceEntry {
+
+    /// Adds a service's VIPs, and its options if it has any.
+    pub(crate) fn add_vips(&self, lb: &mut LbTable, service: &'a TableService) {
+        let Plan { access, backends, mut preferred, canaries, affinity, when_empty } =
+            self.resolve(service, FrontendKind::Vip);
+        // The kernel reports every waiting connection, and `SleeperWatch` decides what it wakes.
+        let WhenEmpty { missing: _, wakes: _, wait_seconds } = when_empty;
+        for vip in &service.vips {
+            let mut backends = backends.clone();
+            if offers_starting_tasks(service, &vip.network_id) {
+                let starting = service.tasks.iter().filter(|task| task.is_starting());
+                let starting = starting.filter(|task| self.here.may_run(task));
+                backends.extend(starting.map(|task| Backend { service, task }));
+            }
+            lb.vips.extend(self.vip_entries(service, vip, &backends));
+        }
+        if service.second_vips().next().is_some() {
+            // The rest of this plan is the same, and both names share one entry of options.
+            let second = self.resolve(service, FrontendKind::SecondName);
+            for vip in service.second_vips() {
+                lb.second_vips.extend(self.vip_entries(service, vip, &second.backends));
+            }
+            let is_main = |id: &String| backends.iter().any(|backend| backend.task.id == *id);
+            preferred.extend(second.preferred.into_iter().filter(|id| !is_main(id)));
+        }
+        let at_ports = if canaries.is_empty() {
+            Vec::new()
+        } else {
+            self.resolve(service, FrontendKind::PublishedPort).canaries
+        };
+        let canaries = canaries.iter().map(|share| {
+            let has_ports = at_ports.iter().any(|other| other.service.id == share.service.id);
+            CanaryEntry {
+                service: share.service.id.clone(),
+                weight: share.canary.weight,
+                ingress_tasks: if has_ports { self.port_keys(share.service) } else { Vec::new() },
+            }
+        });
+        let tasks = service.tasks.iter().filter(|_| self.has_policy);
+        let entry = ServiceEntry {
             id: service.id.clone(),
-            tasks: match any_policy {
-                true => service.tasks.iter().map(|task| task.id.clone()).collect(),
-                false => Vec::new(),
-            },
-            algorithm: match options.algorithm {
+            tasks: tasks.map(|task| task.id.clone()).collect(),
+            algorithm: match service.options.algorithm {
                 shoal_model::Algorithm::LeastOfTwo => Algorithm::LeastOfTwo,
                 shoal_model::Algorithm::RoundRobin => Algorithm::RoundRobin,
                 shoal_model::Algorithm::Random => Algorithm::Random,
                 shoal_model::Algorithm::Hash => Algorithm::Hash,
             },
-            affinity: options.affinity.unwrap_or(0),
-            prefer_local: options.prefer_local,
-            preferred: preferred(service),
-            wait_seconds: options.wait_seconds.unwrap_or(0),
-            canaries: canaries.remove(service.id.as_str()).unwrap_or_default(),
-            policy: policy_entry(service, &names),
+            affinity: affinity.unwrap_or(0),
+            prefer_local: service.options.prefer_local,
+            // The load balancer finds the local tasks itself.
+            preferred: if service.options.near_limit.is_some() {
+                preferred
+            } else {
+                BTreeSet::new()
+            },
+            wait_seconds: wait_seconds.unwrap_or(0),
+            canaries: canaries.collect(),
+            policy: policy_entry(service, access),
+        };
+        if self.has_policy || entry.has_options() || entry.wait_seconds != 0 {
+            lb.services.push(entry);
         }
-    });
-    entries.filter(|entry| any_policy || entry.has_options() || entry.wait_seconds != 0).collect()
+    }
+
+    /// The keys of the tasks behind a service's published ports.
+    pub(crate) fn port_keys(&self, service: &'a TableService) -> Vec<u32> {
+        // Ports take the rest from the entry of `add_vips`.
+        let Plan { access: _, backends, preferred, canaries: _, affinity: _, when_empty: _ } =
+            self.resolve(service, FrontendKind::PublishedPort);
+        let key = |id: &String| self.keys.get(id).copied();
+        let all = backends.iter().map(|backend| &backend.task.id);
+        let near: Vec<u32> =
+            all.clone().filter(|id| preferred.contains(*id)).filter_map(key).collect();
+        if near.is_empty() { all.filter_map(key).collect() } else { near }
+    }
+
+    fn resolve(&self, service: &'a TableService, kind: FrontendKind) -> Plan<'a> {
+        self.resolver.resolve(service, kind, &self.here)
+    }
+
+    /// One entry for each address family.
+    fn vip_entries(
+        &self,
+        service: &TableService,
+        vip: &NetAddresses,
+        backends: &[Backend<'_>],
+    ) -> Vec<VipEntry> {
+        // Each service has its own network in place of `ingress`.
+        let is_shared = self.ingress != Some(&vip.network_id);
+        let entry = |address: std::net::IpAddr| {
+            let reached = backends.iter().filter(|one| is_shared || one.service.id == service.id);
+            let backends = reached.filter_map(|Backend { task, .. }| {
+                let at = task.networks.iter().find(|at| at.network_id == vip.network_id)?;
+                let own = addresses(at).find(|own| own.is_ipv4() == address.is_ipv4())?;
+                Some(BackendEntry { task: task.id.clone(), address: own })
+            });
+            VipEntry {
+                service: service.id.clone(),
+                network: vip.network_id.clone(),
+                address,
+                backends: backends.collect(),
+            }
+        };
+        addresses(vip).map(entry).collect()
+    }
 }
 
 /// Who may connect to a service. `None`: everybody.
-pub(crate) fn policy_entry(service: &TableService, names: &Names<'_>) -> Option<PolicyEntry> {
-    let Some(listed) = &service.options.allow_from else {
-        return service.options.watches_callers.then(watched);
-    };
-    let callers = listed.iter().filter_map(|name| names.find(service, name));
-    Some(PolicyEntry {
-        services: callers.map(|caller| caller.id.clone()).collect(),
-        outside: admits_outside(service),
-        ports: allowed_ports(service, names),
-        watches: false,
-    })
-}
-
-/// Whether a service's policy allows the clients of published ports and routes.
-pub(crate) fn admits_outside(service: &TableService) -> bool {
-    service.options.allow_from.as_ref().is_none_or(|from| from.iter().any(|name| name == OUTSIDE))
-}
-
-/// The policy of a service whose callers are recorded.
-fn watched() -> PolicyEntry {
-    PolicyEntry { outside: true, watches: true, ..PolicyEntry::default() }
-}
-
-/// The ports that a service's policy opens to single services.
-fn allowed_ports(service: &TableService, names: &Names<'_>) -> Vec<AllowedPort> {
-    let mut allowed = Vec::new();
-    for entry in &service.options.limited {
-        let Some(from) = names.find(service, &entry.from) else { continue };
-        let ports = entry.port.map_or_else(|| http_ports(service), |port| vec![port]);
-        let by_proxy = entry.is_by_request();
-        allowed.extend(ports.into_iter().map(|port| AllowedPort {
-            from: from.id.clone(),
-            port,
-            by_proxy,
-        }));
+pub(crate) fn policy_entry(service: &TableService, access: Access<'_>) -> Option<PolicyEntry> {
+    let outside = access.admits_outside();
+    let mut entry =
+        PolicyEntry { services: Vec::new(), outside, ports: Vec::new(), watches: false };
+    match access {
+        Access::Open => return None,
+        Access::Watched => entry.watches = true,
+        Access::Listed { callers, .. } => {
+            for Permit { caller, limit } in callers {
+                let Some(limit) = limit else {
+                    entry.services.push(caller.id.clone());
+                    continue;
+                };
+                let ports = limit.port.map_or_else(|| http_ports(service), |port| vec![port]);
+                entry.ports.extend(ports.into_iter().map(|port| AllowedPort {
+                    from: caller.id.clone(),
+                    port,
+                    by_proxy: limit.is_by_request(),
+                }));
+            }
+        }
     }
-    allowed
+    Some(entry)
 }
 
 /// The ports whose requests are balanced one by one.
@@ -100,36 +176,15 @@ pub(crate) fn http_ports(service: &TableService) -> Vec<u16> {
     RequestOptions::read(label).map(|options| options.ports).unwrap_or_default()
 }
 
-/// Services by name. It does not contain services that have no network in common with this node.
-/// Tasks of this node cannot be their clients. Single containers have no services' rights, whatever
-/// their names are. Guests are named by managers, so policies may admit them.
-pub(crate) struct Names<'a>(BTreeMap<&'a str, &'a TableService>);
-
-impl<'a> Names<'a> {
-    pub(crate) fn new(table: &'a NodeTable) -> Names<'a> {
-        let services = table
-            .services
-            .iter()
-            .filter(|service| !service.is_container() || is_guest(&service.id));
-        Names(services.map(|service| (service.name.as_str(), service)).collect())
-    }
-
-    /// The service with this full name.
-    pub(crate) fn get(&self, name: &str) -> Option<&'a TableService> {
-        self.0.get(name).copied()
-    }
-
-    /// Finds the service that a label of the service `of` names: first in the same stack, then in
-    /// the whole cluster.
-    pub(crate) fn find(&self, of: &TableService, name: &str) -> Option<&'a TableService> {
-        of.options.candidates(name).find_map(|name| self.0.get(name.as_str()).copied())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tables::{Endpoints, lb_table, tests::node};
     use shoal_model::ServiceOptions;
+
+    fn entries(table: &NodeTable) -> Vec<ServiceEntry> {
+        lb_table(table, &node(), &Endpoints::new()).services
+    }
 
     fn service(name: &str, labels: &[(&str, &str)]) -> TableService {
         let labels = labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
@@ -148,31 +203,18 @@ mod tests {
     }
 
     #[test]
-    fn a_canary_gets_clients_of_a_published_port_only_if_its_policy_admits_them() {
-        for (policy, expected) in [("api", vec![]), ("api,outside", vec![7])] {
-            let labels = [("shoal.lb.canary-of", "web"), ("shoal.policy.allow-from", policy)];
-            let next = service("web-next", &labels);
-            let table = table(vec![service("web", &[]), next.clone()]);
-            let keys = BTreeMap::from([(next.id.as_str(), vec![7])]);
-            let entries = service_entries(&table, &keys, |_| BTreeSet::new());
-            assert_eq!(entries[0].canaries[0].ingress_tasks, expected);
-        }
-    }
-
-    #[test]
     fn services_that_ask_for_nothing_are_not_mentioned() {
         let table = table(vec![service("web", &[]), service("api", &[])]);
-        assert_eq!(service_entries(&table, &BTreeMap::new(), |_| BTreeSet::new()), []);
+        assert_eq!(entries(&table), []);
     }
 
     #[test]
     fn a_canary_belongs_to_the_service_it_names() {
         let canary = [("shoal.lb.canary-of", "web"), ("shoal.lb.canary-weight", "10")];
         let table = table(vec![service("web", &[]), service("web-next", &canary)]);
-        let keys = BTreeMap::from([("id-web-next", vec![7])]);
-        let services = service_entries(&table, &keys, |_| BTreeSet::new());
+        let services = entries(&table);
         let canary =
-            CanaryEntry { service: "id-web-next".into(), weight: 10, ingress_tasks: vec![7] };
+            CanaryEntry { service: "id-web-next".into(), weight: 10, ingress_tasks: vec![] };
         assert_eq!((services.len(), services[0].id.as_str()), (1, "id-web"));
         assert_eq!(services[0].canaries, [canary]);
     }
@@ -181,14 +223,24 @@ mod tests {
     fn methods_and_paths_are_allowed_to_the_proxy_alone_at_each_http_port() {
         let policy = ("shoal.policy.allow-from", "web GET,web:9090,later:1");
         let api = service("api", &[policy, ("shoal.http.ports", "80,81")]);
-        let services =
-            service_entries(&table(vec![api, service("web", &[])]), &BTreeMap::new(), |_| {
-                BTreeSet::new()
-            });
+        let services = entries(&table(vec![api, service("web", &[])]));
         let policy = services[0].policy.as_ref().unwrap();
         let ports = Vec::from_iter(policy.ports.iter().map(|p| (&*p.from, p.port, p.by_proxy)));
         assert_eq!(ports, [("id-web", 80, true), ("id-web", 81, true), ("id-web", 9090, false)]);
         assert!(policy.services.is_empty());
+    }
+
+    #[test]
+    fn a_policy_that_names_a_group_admits_its_members_in_the_same_stack() {
+        let member = [("shoal.lb.group", "db"), ("shoal.lb.check", "tcp:1")];
+        let foreign = [member[0], member[1], ("com.docker.stack.namespace", "other")];
+        let table = table(vec![
+            service("a", &member),
+            service("b", &member),
+            service("c", &foreign),
+            service("store", &[("shoal.policy.allow-from", "DB")]),
+        ]);
+        assert_eq!(entries(&table)[3].policy.as_ref().unwrap().services, ["id-a", "id-b"]);
     }
 
     #[test]
@@ -199,7 +251,7 @@ mod tests {
             service("shop_api", &[stack]),
             service("shop_db", &[stack, ("shoal.policy.allow-from", "api,outside,later")]),
         ]);
-        let services = service_entries(&table, &BTreeMap::new(), |_| BTreeSet::new());
+        let services = entries(&table);
         let policy = PolicyEntry {
             services: vec!["id-shop_api".into()],
             outside: true,

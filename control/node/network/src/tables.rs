@@ -4,6 +4,7 @@ mod closed;
 mod holders;
 mod mesh;
 mod node_local;
+mod proxied;
 mod proxies;
 mod proxy_names;
 mod requests;
@@ -29,19 +30,19 @@ pub(crate) use unresponsive::{lost_addresses, without_lost, without_unresponsive
 use crate::{ContainerLink, NetworkDefinition, PortBinding};
 use crate::{
     direct::direct,
-    groups::{GroupId, Pool, groups, share_backends},
     names::{add_scopes, is_private, name_table, public_ports, publish},
-    nearness::{Nearness, near_for_connections, preferred_for_connections},
+    nearness::{Here, Nearness},
     own_networks::subnets,
     ports::on_node,
-    services::service_entries,
+    services::Translator,
 };
 use ipnetwork::{IpNetwork, Ipv4Network};
 use serde::{Deserialize, Serialize};
+use shoal_decisions::traffic::{GroupId, Pool, groups};
 use shoal_dns::{NamedPort, PublicZone};
 use shoal_lb::{
-    BackendEntry, Caller, EndpointEntry, HostPortEntry, IngressTaskEntry, LbTable, LocalVeth,
-    MasqueradeSettings, NodeSettings, PortEntry, Protocol, Subnet, VipEntry,
+    Caller, EndpointEntry, HostPortEntry, IngressTaskEntry, LbTable, LocalVeth, MasqueradeSettings,
+    NodeSettings, PortEntry, Protocol, Subnet,
 };
 use shoal_links::{Attachment, Reach};
 use shoal_model::{
@@ -219,21 +220,20 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
     }
     let peers: BTreeMap<&str, Ipv4Addr> =
         table.peers.iter().map(|peer| (peer.node_id.as_str(), peer.overlay)).collect();
-    let mut ingress_tasks = BTreeMap::new();
-    for service in &table.services {
-        lb.vips.extend(vips(service, node, local));
-        lb.second_vips.extend(second_vips(service, node, local));
-        let withdrawn = service.tasks.iter().filter(|task| task.admission.is_withdrawn);
-        lb.withdrawn.extend(withdrawn.map(|task| task.id.clone()));
-        if let Some(ingress) = ingress {
-            let keys = published(&mut lb, &peers, ingress, service, node, local);
-            ingress_tasks.insert(service.id.as_str(), keys);
+    if let Some(ingress) = ingress {
+        for service in &table.services {
+            add_ingress_tasks(&mut lb, &peers, ingress, service, node, local);
         }
     }
-    share_backends(&mut lb, table, &ingress_tasks);
-    lb.services = service_entries(table, &ingress_tasks, |service| {
-        preferred_for_connections(service, node, local)
-    });
+    let translator = Translator::new(table, Here { node, local }, &lb);
+    for service in &table.services {
+        translator.add_vips(&mut lb, service);
+        let withdrawn = service.tasks.iter().filter(|task| task.admission.is_withdrawn);
+        lb.withdrawn.extend(withdrawn.map(|task| task.id.clone()));
+        if ingress.is_some() && service.has_ports() {
+            add_ports(&mut lb, service, &translator.port_keys(service).into(), node);
+        }
+    }
     lb.host_ports = host_ports(table, local);
     lb.host_ports.retain(|port| port.v4.is_none_or(|address| holders.holds(&port.task, address)));
     proxies::add(&mut lb, &node.proxies, local);
@@ -339,7 +339,7 @@ pub(crate) fn serves(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> b
     task.serving && !task.admission.is_withdrawn && may_run(task, node, local)
 }
 
-fn may_run(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
+pub(crate) fn may_run(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
     task.node_id != node.node_id || local.get(&task.id).is_some_and(|e| e.serving)
 }
 
@@ -359,69 +359,19 @@ pub(crate) fn is_starting_in_stack(service: &TableService, network: &str) -> boo
         && !service.tasks.iter().any(|task| task.serving)
 }
 
-fn vips<'a>(
-    service: &'a TableService,
-    node: &'a NodeLinks,
-    local: &'a Endpoints,
-) -> impl Iterator<Item = VipEntry> + 'a {
-    service.vips.iter().flat_map(move |vip| {
-        let starting = offers_starting_tasks(service, &vip.network_id);
-        vip_entries(service, vip, move |task| {
-            serves(task, node, local)
-                || starting && task.is_starting() && may_run(task, node, local)
-        })
-    })
-}
-
-fn second_vips<'a>(
-    service: &'a TableService,
-    node: &'a NodeLinks,
-    local: &'a Endpoints,
-) -> impl Iterator<Item = VipEntry> + 'a {
-    service.second_vips().flat_map(move |vip| {
-        vip_entries(service, vip, move |task| {
-            task.serving && task.admission.serves_second_name && may_run(task, node, local)
-        })
-    })
-}
-
-/// One entry for each address family.
-fn vip_entries<'a>(
-    service: &'a TableService,
-    vip: &'a NetAddresses,
-    is_backend: impl Fn(&TableTask) -> bool + 'a,
-) -> impl Iterator<Item = VipEntry> + 'a {
-    addresses(vip).map(move |address| {
-        let backends = service.tasks.iter().filter(|task| is_backend(task)).filter_map(|task| {
-            let at = task.networks.iter().find(|at| at.network_id == vip.network_id)?;
-            let own = addresses(at).find(|a| a.is_ipv4() == address.is_ipv4())?;
-            Some(BackendEntry { task: task.id.clone(), address: own })
-        });
-        VipEntry {
-            service: service.id.clone(),
-            network: vip.network_id.clone(),
-            address,
-            backends: backends.collect(),
-        }
-    })
-}
-
-/// Adds a service's ingress tasks and published ports. Returns the keys of its serving tasks.
-fn published(
+/// Adds the tasks of a service that the routing mesh may send clients to.
+fn add_ingress_tasks(
     lb: &mut LbTable,
     peers: &BTreeMap<&str, Ipv4Addr>,
     ingress: &TableNetwork,
     service: &TableService,
     node: &NodeLinks,
     local: &Endpoints,
-) -> Vec<u32> {
-    let mut keys = Vec::new();
+) {
     let serves_others = service.options.canary.is_some() || service.options.group().is_some();
     if !service.has_ports() && !serves_others {
-        return keys;
+        return;
     }
-    let near = near_for_connections(service, node, local);
-    let mut near_keys = Vec::new();
     for task in &service.tasks {
         let at = task.networks.iter().find(|at| at.network_id == ingress.id);
         let Some(at) = at else { continue };
@@ -452,17 +402,10 @@ fn published(
             v4: v4.unwrap_or(at.v4),
             v6: at.v6.map(|own| v6.unwrap_or(own)),
         });
-        if serves(task, node, local) {
-            keys.push(key);
-        }
-        if near.contains(&task.id) {
-            near_keys.push(key);
-        }
     }
-    if !near_keys.is_empty() {
-        keys = near_keys;
-    }
-    let tasks: Arc<[u32]> = keys.as_slice().into();
+}
+
+fn add_ports(lb: &mut LbTable, service: &TableService, tasks: &Arc<[u32]>, node: &NodeLinks) {
     let bound = service.options.bound.iter();
     let bound =
         bound.map(|at| (&at.ports, Some(Arc::from(on_node(&at.addresses, &node.addresses)))));
@@ -473,12 +416,11 @@ fn published(
                 published: port.published,
                 target: port.target,
                 service: service.id.clone(),
-                tasks: Arc::clone(&tasks),
+                tasks: Arc::clone(tasks),
                 addresses: addresses.clone(),
             })
         }));
     }
-    keys
 }
 
 /// The `shoal net` process's table, without policies and the names for clients outside ([`public_zone`]).

@@ -27,7 +27,7 @@ use shoal_decisions::{
     protection::Omission, slow_start_warning,
 };
 use shoal_images::Reference;
-use shoal_labels::{ALLOW_TO, CANARY_HEADER, WATCH};
+use shoal_labels::{ALLOW_TO, CANARY_HEADER, CANARY_OF, WATCH};
 use shoal_model::{
     ControlCall, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions,
     attachments, docker,
@@ -185,7 +185,24 @@ fn about_other_services(
     let pending =
         Vec::from_iter(params.get("pending").into_iter().flat_map(|list| list.split(',')));
     Ok(ctx.read(|state| {
-        reference_warnings(spec, &pending, |name| Some(&state.service_named(name)?.spec))
+        let named = |name: &str| Some(&state.service_named(name)?.spec);
+        let stack = shoal_model::stack_in(spec.labels.as_ref());
+        let is_group = |name: &str| {
+            let specs = state.services.values().map(|service| &service.spec);
+            let mut own =
+                specs.filter(|other| shoal_model::stack_in(other.labels.as_ref()) == stack);
+            own.any(|other| {
+                ServiceOptions::of(other)
+                    .group()
+                    .is_some_and(|group| group.eq_ignore_ascii_case(name))
+            })
+        };
+        let mut warnings = reference_warnings(spec, &pending, named, is_group);
+        // The deployment may be about to change the other service.
+        let ignored = shoal_decisions::traffic::ignored_labels(state, spec).into_iter();
+        let ignored = ignored.filter(|problem| pending.is_empty() || problem.label != CANARY_OF);
+        warnings.extend(ignored.map(|problem| problem.to_string()));
+        warnings
     })?)
 }
 
@@ -195,6 +212,7 @@ fn reference_warnings<'a>(
     spec: &docker::ServiceSpec,
     pending: &[&str],
     named: impl Fn(&str) -> Option<&'a docker::ServiceSpec>,
+    is_group: impl Fn(&str) -> bool,
 ) -> Vec<String> {
     // Invalid labels are rejected later, by name.
     let Ok(options) = ServiceOptions::parse(spec.labels.iter().flatten()) else {
@@ -207,7 +225,7 @@ fn reference_warnings<'a>(
     let find = |name: &str| options.candidates(name).find_map(|full| named(&full));
     let mut warnings = Vec::new();
     for (label, name) in BTreeSet::from_iter(options.named()) {
-        if !is_pending(name) && find(name).is_none() {
+        if !is_pending(name) && find(name).is_none() && (label == CANARY_OF || !is_group(name)) {
             warnings.push(format!(
                 "label {label} names service {name}, which does not exist: it has no effect until \
                  the service is created"
@@ -512,7 +530,7 @@ mod tests {
     fn a_canary_with_too_few_replicas_for_its_share_gets_a_warning() {
         let stable = spec("web", 10, "v1");
         let warns = |replicas, weight: &str| {
-            let labels = [(shoal_labels::CANARY_OF, "web"), (shoal_labels::CANARY_WEIGHT, weight)];
+            let labels = [(CANARY_OF, "web"), (shoal_labels::CANARY_WEIGHT, weight)];
             let labels = Some(labels.map(|(key, value)| (key.into(), value.into())).into());
             let canary = docker::ServiceSpec { labels, ..spec("next", replicas, "v2") };
             small_canary(&canary, |name| (name == "web").then_some(&stable)).is_some()
@@ -529,9 +547,9 @@ mod tests {
     #[test]
     fn a_policy_may_name_its_own_service_and_a_pending_one_but_a_typo_gets_one_warning() {
         let api = api_of_shop(json!({"shoal.policy.allow-from": "api,web,wbe:80,wbe:81"}));
-        let warnings = reference_warnings(&api, &["shop_web"], |_| None);
+        let warnings = reference_warnings(&api, &["shop_web"], |_| None, |_| false);
         assert!(matches!(&warnings[..], [only] if only.contains("service wbe,")), "{warnings:?}");
-        assert_eq!(reference_warnings(&api, &["blog_web"], |_| None).len(), 2);
+        assert_eq!(reference_warnings(&api, &["blog_web"], |_| None, |_| false).len(), 2);
     }
 
     #[test]
@@ -542,9 +560,9 @@ mod tests {
             "shoal.lb.canary-header": "X-Canary=yes",
         }));
         let main = docker::ServiceSpec { labels: None, ..spec("shop_web", 10, "v1") };
-        assert_eq!(reference_warnings(&canary, &[], |_| Some(&main)).len(), 2);
-        assert!(reference_warnings(&canary, &["shop_web"], |_| Some(&main)).is_empty());
-        assert!(reference_warnings(&canary, &["shop_web"], |_| None).is_empty());
+        assert_eq!(reference_warnings(&canary, &[], |_| Some(&main), |_| false).len(), 2);
+        assert!(reference_warnings(&canary, &["shop_web"], |_| Some(&main), |_| false).is_empty());
+        assert!(reference_warnings(&canary, &["shop_web"], |_| None, |_| false).is_empty());
     }
 
     #[test]

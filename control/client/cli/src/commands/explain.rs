@@ -44,6 +44,10 @@ fn text(service: &ServiceExplanation) -> String {
     if !service.access.is_empty() {
         out.push_str(&format!("\nConnections: {}\n", printable(&service.access.join("; "))));
     }
+    if !service.frontends.is_empty() {
+        out.push_str("\nFrontends:\n");
+        out.extend(service.frontends.iter().map(|line| format!("  {}\n", printable(line))));
+    }
     let suitable = service.nodes.iter().filter(|node| node.refusal.is_empty()).count();
     out.push_str(&match suitable {
         0 => "\nNo node can take another task:\n".to_owned(),

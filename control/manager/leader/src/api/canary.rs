@@ -1,7 +1,7 @@
 //! Checks whether a service may get a share of another's connections.
 use crate::error::invalid;
 use shoal_labels::{CANARY_OF, CANARY_WEIGHT};
-use shoal_model::{ControlError, ServiceOptions, State, docker, option_labels};
+use shoal_model::{ControlError, ServiceOptions, State, docker};
 
 /// Maximum number of canaries of one service. The nodes' eBPF programs divide its connections into
 /// that many shares, and one for the service itself.
@@ -14,10 +14,7 @@ pub(crate) fn check_canary(
     id: Option<&str>,
     spec: &docker::ServiceSpec,
 ) -> Result<(), ControlError> {
-    let options = |spec: &docker::ServiceSpec| {
-        ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()))
-    };
-    let own = options(spec);
+    let own = ServiceOptions::of(spec);
     let Some(canary) = &own.canary else { return Ok(()) };
     let name = spec.name.as_deref().unwrap_or_default();
     let target = |options: &ServiceOptions, of: &str| {
@@ -32,7 +29,7 @@ pub(crate) fn check_canary(
     }
     let others = state.services.values().filter(|service| Some(service.id.as_str()) != id);
     let others = others.filter_map(|service| {
-        let options = options(&service.spec);
+        let options = ServiceOptions::of(&service.spec);
         let canary = options.canary.as_ref()?;
         (target(&options, &canary.of) == of).then(|| (service.name().to_owned(), canary.weight))
     });

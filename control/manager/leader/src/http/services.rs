@@ -124,7 +124,7 @@ pub(super) fn check_hosts(
 /// Policies know the proxy as `outside`, and do not know its clients.
 fn policy_problem(service: &Labelled) -> Option<Problem> {
     let options = ServiceOptions::from_accepted_labels(&option_labels(&service.labels));
-    let what = if options.allow_from.is_some_and(|from| !from.iter().any(|name| name == OUTSIDE)) {
+    let what = if !options.admits_outside() {
         format!("its policy keeps the proxy out: add {OUTSIDE} to {ALLOW_FROM}")
     } else if !options.clients.is_open() {
         format!(

@@ -1,6 +1,6 @@
 //! Whose results a node needs, and how urgently. Pure.
 use super::KnownResults;
-use crate::groups::Pool;
+use shoal_decisions::traffic::Pool;
 use shoal_model::NodeTable;
 use std::{collections::BTreeMap, net::SocketAddr};
 

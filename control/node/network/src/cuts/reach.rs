@@ -2,11 +2,12 @@
 use super::records::MemberId;
 use crate::{
     ports::{answers_at, on_node},
-    services::{Names, http_ports, policy_entry},
+    services::{http_ports, policy_entry},
     tables::BRIDGE,
 };
 use ipnetwork::IpNetwork;
 use shoal_decisions::network_of;
+use shoal_decisions::traffic::Resolver;
 use shoal_lb::PolicyEntry;
 use shoal_model::{
     ContainerAttachment, MeshPorts, Mode, NodeNetwork, NodeTable, PortAddresses, PublishedPort,
@@ -99,10 +100,11 @@ impl Reach {
         }
         let rows = Vec::from_iter(members.values().filter_map(Member::row));
         let table = NodeTable { services: rows.into(), ..NodeTable::default() };
-        let names = Names::new(&table);
+        let resolver = Resolver::new(&table);
         for row in &table.services {
             if let Some(member) = members.get_mut(&Key::of(&row.name)) {
-                member.policy = policy_entry(row, &names).filter(|policy| !policy.watches);
+                member.policy =
+                    policy_entry(row, resolver.access(row)).filter(|policy| !policy.watches);
                 member.http_ports = http_ports(row);
             }
         }

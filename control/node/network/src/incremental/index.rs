@@ -1,5 +1,5 @@
 //! Finds services by what relates them to others, without reading the table. Pure.
-use crate::groups::GroupId;
+use shoal_decisions::traffic::GroupId;
 use shoal_model::{TableList, TableService, Transport};
 use std::{
     collections::BTreeSet,

@@ -2,11 +2,11 @@
 use super::{DesiredState, Plane, PlanePaths};
 use crate::{
     checks::{CheckingNodes, KnownResults, ResultUpdate, unserved},
-    groups::Pool,
     tables::addresses,
 };
 use anyhow::Result;
 use shoal_common::{Durability, JsonFile, OnDamage, boxed, replace_file, spawn_blocking};
+use shoal_decisions::traffic::Pool;
 use shoal_links::{Connected, NetNs, Transport, destroy_sockets};
 use shoal_model::{
     NodeHealth, NodeTable,

@@ -41,10 +41,10 @@ impl Plane {
         let table = self.desired.lock().table.clone();
         let watched = table.services.get(service).filter(|own| own.options.watches_callers);
         let Some(watched) = watched else { return seen };
-        let names = crate::services::Names::new(&table);
+        let resolver = shoal_decisions::traffic::Resolver::new(&table);
         let open = self.connections(hostname).into_iter();
         for row in open.filter(|row| row.service == watched.name && !row.outside) {
-            let caller = names.get(&row.caller);
+            let caller = resolver.named(&row.caller);
             // Its connections are those of clients outside.
             if !caller.is_some_and(|caller| caller.is_proxy()) {
                 let (hash, name) = caller.map(|one| (id(&one.id), one.name.clone())).unzip();

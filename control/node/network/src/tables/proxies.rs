@@ -1,13 +1,11 @@
 //! The HTTP proxies in a node's tables: whom they reach, and which tasks this node's proxy has. Pure.
-use super::{
-    Endpoints, LocalEndpoint, NodeLinks, proxy_names::ProxyNames, requests::share, serves,
-};
-use crate::services::{Names, admits_outside};
+use super::{Endpoints, LocalEndpoint, NodeLinks, proxied::service_tasks, proxy_names::ProxyNames};
+use crate::nearness::Here;
+use shoal_decisions::traffic::{Backend, FrontendKind, Plan, Resolver};
 use shoal_lb::{EndpointEntry, LbTable, LocalVeth};
 use shoal_model::{NetAddresses, NodeTable, TableService, is_proxy};
 use shoal_routes::{Backends, RouteTable, ServiceTasks, routed_id, split_routed_id};
 use std::{
-    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
@@ -80,58 +78,50 @@ pub(crate) fn backends(
     node: &NodeLinks,
     local: &Endpoints,
 ) -> Backends {
+    let resolver = Resolver::new(table);
+    let resolve = |service| resolver.resolve(service, FrontendKind::Route, &Here { node, local });
     let known: BTreeMap<&str, &TableService> =
         table.services.iter().map(|service| (service.id.as_str(), service)).collect();
-    let tasks = |id: &str, network: &String| {
-        let Some(service) = known.get(id).filter(|_| node.proxies.networks.contains(network))
-        else {
+    let mut all = Backends::new();
+    let mut canaries = Vec::new();
+    for (id, network) in networks {
+        let service = known.get(id.as_str()).filter(|_| node.proxies.networks.contains(network));
+        let Some(&service) = service else {
             // The routes have come before the table.
-            return ServiceTasks { is_changing: true, ..ServiceTasks::default() };
+            all.insert(id.clone(), ServiceTasks { is_changing: true, ..ServiceTasks::default() });
+            continue;
         };
-        let serving = service.tasks.iter().filter(|task| serves(task, node, local));
-        let serving = serving.filter_map(|task| {
-            // While a service moves to another network, its old tasks are on the old one.
-            let reached =
-                task.networks.iter().filter(|at| node.proxies.networks.contains(&at.network_id));
-            let at = reached.min_by_key(|at| at.network_id != *network)?;
-            Some((task.id.clone(), at.v4.into()))
-        });
-        let serving: BTreeMap<String, IpAddr> = serving.collect();
-        let is_changing = serving.len() < service.tasks.len();
-        let wakes = service.options.wakes;
-        ServiceTasks {
-            name: service.name.clone(),
-            has_successor: serving.is_empty() && has_successor(service),
-            serving,
-            is_changing,
-            wakes,
-            preferred: crate::nearness::preferred(service, node, local),
-            spill_at: service.options.near_limit,
-            ..ServiceTasks::default()
+        let plan = resolve(service);
+        // The proxy neither holds nor counts requests for a service that it does not know, so a
+        // rejected visitor wakes nothing.
+        if plan.access.admits_outside() {
+            all.insert(id.clone(), routed(service, &plan, network, &node.proxies));
+            canaries.extend(plan.canaries.iter().map(|share| (share.service, network)));
         }
-    };
-    let mut all: Backends =
-        networks.iter().map(|(id, network)| (id.clone(), tasks(id, network))).collect();
-    // The programs would drop the proxy's packets to a canary whose policy does not name it.
-    let canaries = table
-        .services
-        .iter()
-        .filter(|service| service.options.canary.is_some() && admits_outside(service));
-    let names = LazyCell::new(|| Names::new(table));
-    for canary in canaries {
-        let Some((of, share)) = share(canary, &names) else { continue };
-        let Some(network) = networks.get(&of.id) else { continue };
-        all.entry(canary.id.clone()).or_insert_with(|| tasks(&canary.id, network));
-        all.entry(of.id.clone()).or_default().canaries.push(share);
+    }
+    for (canary, network) in canaries {
+        let tasks = || routed(canary, &resolve(canary), network, &node.proxies);
+        all.entry(canary.id.clone()).or_insert_with(tasks);
     }
     all
 }
 
-/// Whether a slot has two tasks that have not ended. The slots of a global service are its nodes.
-pub(super) fn has_successor(service: &TableService) -> bool {
-    let mut slots = BTreeSet::new();
-    let mut living = service.tasks.iter().filter(|task| !task.ended);
-    living.any(|task| !slots.insert((task.slot, (task.slot == 0).then_some(&task.node_id))))
+fn routed(
+    service: &TableService,
+    plan: &Plan<'_>,
+    network: &str,
+    proxies: &Proxies,
+) -> ServiceTasks {
+    let serving = plan.backends.iter().filter_map(|Backend { task, .. }| {
+        // While a service moves to another network, its old tasks are on the old one.
+        let reached = task.networks.iter().filter(|at| proxies.networks.contains(&at.network_id));
+        let at = reached.min_by_key(|at| at.network_id != network)?;
+        Some((task.id.clone(), at.v4.into()))
+    });
+    let mut tasks = service_tasks(service, plan);
+    tasks.serving = serving.collect();
+    tasks.is_changing |= tasks.serving.len() < plan.backends.len();
+    tasks
 }
 
 /// Gives the containers on this node's bridges their own addresses, since a server may listen only there.

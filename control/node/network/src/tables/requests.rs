@@ -1,13 +1,11 @@
 //! What the proxy for requests between services is given, and which connections go to it. Pure.
-use super::{Endpoints, NodeLinks, addresses, serves};
-use crate::{
-    nearness::preferred,
-    services::{Names, http_ports},
-};
+use super::{Endpoints, NodeLinks, addresses, proxied::service_tasks};
+use crate::{nearness::Here, services::http_ports};
+use shoal_decisions::traffic::{self, Backend, FrontendKind, Permit, Plan, Resolver};
 use shoal_lb::{HttpPorts, MAX_HTTP_PORTS, id};
-use shoal_model::{NodeTable, OUTSIDE, TableService};
+use shoal_model::{NodeTable, TableService};
 use shoal_routes::{
-    Access, Caller, DESTINATION_NUMBERS, Destination, Mesh, MeshService, ServiceTasks, Share,
+    Access, Caller, DESTINATION_NUMBERS, Destination, Mesh, MeshService, ServiceTasks,
     destination_number, local_address,
 };
 use std::{
@@ -39,7 +37,10 @@ pub(crate) fn requests(
     if balanced.peek().is_none() {
         return all;
     }
-    let names = Names::new(table);
+    let resolver = Resolver::new(table);
+    let resolve =
+        |service| resolver.resolve(service, FrontendKind::MeshPort, &Here { node, local });
+    let mut canaries = Vec::new();
     // On `ingress` services do not reach each other.
     let ingress = table.networks.iter().find(|network| network.ingress).map(|n| n.id.as_str());
     let mut used = present.values().filter_map(|at| destination_number(*at)).collect();
@@ -58,18 +59,17 @@ pub(crate) fn requests(
             }
         }
         if !destinations.is_empty() {
-            let described = describe(service, &names, node, local);
+            let plan = resolve(service);
+            canaries.extend(plan.canaries.iter().map(|share| share.service));
+            let described = describe(service, &plan);
             all.mesh.insert(service.id.clone(), MeshService { destinations, ..described });
         }
     }
-    for service in &table.services {
-        let Some((of, share)) = share(service, &names) else { continue };
-        if let Some(of) = all.mesh.get_mut(&of.id) {
-            of.canaries.push(share);
-            all.mesh
-                .entry(service.id.clone())
-                .or_insert_with(|| describe(service, &names, node, local));
-        }
+    for canary in canaries {
+        // Its own canaries get none of another service's requests.
+        let described =
+            || MeshService { canaries: Vec::new(), ..describe(canary, &resolve(canary)) };
+        all.mesh.entry(canary.id.clone()).or_insert_with(described);
     }
     all.callers = callers(table, local, &all.networks);
     all
@@ -106,42 +106,19 @@ fn free_number(at: SocketAddr, used: &mut BTreeSet<u32>) -> Option<u32> {
     (first..DESTINATION_NUMBERS).chain(0..first).find(|number| used.insert(*number))
 }
 
-/// The service that this one is a canary of, and its share.
-pub(super) fn share<'a>(
-    service: &TableService,
-    names: &Names<'a>,
-) -> Option<(&'a TableService, Share)> {
-    let canary = service.options.canary.as_ref()?;
-    let of = names.find(service, &canary.of).filter(|of| of.id != service.id)?;
-    let (service, weight, header) = (service.id.clone(), canary.weight, canary.header.clone());
-    Some((of, Share { service, weight, header }))
-}
-
 fn key(network: &str, address: IpAddr) -> String {
     format!("{network}/{}", if address.is_ipv4() { 4 } else { 6 })
 }
 
-fn describe(
-    service: &TableService,
-    names: &Names<'_>,
-    node: &NodeLinks,
-    local: &Endpoints,
-) -> MeshService {
-    let (options, name) = (&service.options, &service.name);
-    let serving = Vec::from_iter(service.tasks.iter().filter(|task| serves(task, node, local)));
-    let is_changing = serving.len() < service.tasks.len();
-    let none = ServiceTasks {
-        name: name.clone(),
-        is_changing,
-        has_successor: serving.is_empty() && super::proxies::has_successor(service),
-        wakes: options.wakes,
-        spill_at: options.near_limit,
-        ..ServiceTasks::default()
-    };
+fn describe(service: &TableService, plan: &Plan<'_>) -> MeshService {
+    // These are the same on all networks.
+    let mut none = service_tasks(service, plan);
+    let preferred = std::mem::take(&mut none.preferred);
+    let canaries = std::mem::take(&mut none.canaries);
     let vips =
         service.vips.iter().flat_map(|vip| addresses(vip).map(|at| key(&vip.network_id, at)));
     let mut tasks: BTreeMap<String, ServiceTasks> = vips.map(|key| (key, none.clone())).collect();
-    for task in &serving {
+    for Backend { task, .. } in &plan.backends {
         for (at, address) in task.networks.iter().flat_map(|at| addresses(at).map(move |a| (at, a)))
         {
             let of_network =
@@ -150,26 +127,26 @@ fn describe(
         }
     }
     MeshService {
-        name: name.clone(),
-        labels: options.requests.clone(),
+        name: service.name.clone(),
+        labels: service.options.requests.clone(),
+        destinations: Vec::new(),
         tasks,
-        preferred: preferred(service, node, local).into_iter().collect(),
-        has_affinity: options.affinity.is_some(),
-        access: access(service, names),
-        ..MeshService::default()
+        preferred: preferred.into_iter().collect(),
+        asking: BTreeSet::new(),
+        has_affinity: none.has_affinity,
+        canaries,
+        access: match &plan.access {
+            traffic::Access::Open | traffic::Access::Watched => None,
+            traffic::Access::Listed { callers, .. } => Some(callers.iter().map(access).collect()),
+        },
     }
 }
 
-fn access(service: &TableService, names: &Names<'_>) -> Option<Vec<Access>> {
-    let from = |name: &str| Some(names.find(service, name)?.id.clone());
-    let whole = service.options.allow_from.as_ref()?.iter().filter(|name| *name != OUTSIDE);
-    let whole = whole.filter_map(|name| Some(Access { from: from(name)?, ..Access::default() }));
-    let limited = service.options.limited.iter().filter_map(|entry| {
-        let prefixes = entry.prefixes.iter().filter(|prefix| *prefix != "/").cloned().collect();
-        let (port, methods) = (entry.port, entry.methods.clone());
-        Some(Access { from: from(&entry.from)?, port, methods, prefixes })
-    });
-    Some(whole.chain(limited).collect())
+fn access(permit: &Permit<'_>) -> Access {
+    let from = permit.caller.id.clone();
+    let Some(limit) = permit.limit else { return Access { from, ..Access::default() } };
+    let prefixes = limit.prefixes.iter().filter(|prefix| *prefix != "/").cloned().collect();
+    Access { from, port: limit.port, methods: limit.methods.clone(), prefixes }
 }
 
 #[cfg(test)]
@@ -177,6 +154,7 @@ mod tests {
     use super::*;
     use crate::tables::tests::{attached_endpoint, node, table, task};
     use shoal_model::ServiceOptions;
+    use shoal_routes::Share;
 
     fn labelled(table: &mut NodeTable, service: usize, labels: &[(&str, &str)]) {
         let labels = labels.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();

@@ -1,6 +1,6 @@
 //! Leaves tasks on nodes that do not answer out of the tables. Pure.
 use super::{Endpoints, NodeLinks, addresses, serves};
-use crate::groups::pooled_with;
+use shoal_decisions::traffic::pooled_with;
 use shoal_model::{NodeTable, TableList, TablePeer, TableService, TableTask};
 use std::{collections::BTreeSet, net::IpAddr};
 

@@ -237,7 +237,9 @@ fn a_successor_inherits_the_served_ports_and_is_bound_by_them_while_it_would_dis
         old.status.container = Some(ContainerStatus { served: vec![80], ..Default::default() });
         world.put(Object::Task(old.into()));
         world.update("web");
-        let expected = |is_binding| Some(Box::new(Expectation { ports: vec![80], is_binding, was_withdrawn: false }));
+        let expected = |is_binding| {
+            Some(Box::new(Expectation { ports: vec![80], is_binding, was_withdrawn: false }))
+        };
         let new = world.run_until("web", |task| task.made_by == MadeBy::Update);
         assert_eq!(new.expectation, expected(true));
         if order == Order::STOP_FIRST {

@@ -8,13 +8,13 @@ use shoal_labels::{
 };
 use shoal_model::{
     NodeNetwork, ServiceOptions, State, Transport, attachments, checks::MAX_MEMBERS, docker,
-    option_labels, some_of, uses_routing_mesh, uses_vip,
+    some_of, uses_routing_mesh, uses_vip,
 };
 
 /// `id` is the service's, if it exists.
 pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -> Verdict {
     readable_times(state, id, spec)?;
-    let options = options_of(spec);
+    let options = ServiceOptions::of(spec);
     if options.is_checked {
         needs_balancer(state, spec, CHECK)?;
         needs_version(state, id, CHECK)?;
@@ -61,10 +61,6 @@ fn readable_times(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -
     Ok(())
 }
 
-fn options_of(spec: &docker::ServiceSpec) -> ServiceOptions {
-    ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()))
-}
-
 fn label<'a>(spec: &'a docker::ServiceSpec, name: &str) -> Option<&'a str> {
     Some(spec.labels.as_ref()?.get(name)?.trim())
 }
@@ -94,7 +90,7 @@ fn group(
     let others = state.services.values().filter(|service| Some(service.id.as_str()) != id);
     let grouped = others.filter(|service| label(&service.spec, GROUP).is_some());
     let members = grouped
-        .map(|service| options_of(&service.spec))
+        .map(|service| ServiceOptions::of(&service.spec))
         .filter(|other| other.stack == options.stack && other.group() == options.group());
     check(
         members.count() < MAX_MEMBERS,
@@ -141,7 +137,7 @@ fn added_name(state: &State, spec: &docker::ServiceSpec, label: &str, name: &str
     check(!networks.is_empty(), format_args!("label {label} needs an overlay network"))?;
     let aliases = networks.iter().flat_map(|network| network.aliases.iter().flatten());
     let is_own = aliases.chain(&spec.name).any(|own| own.eq_ignore_ascii_case(name));
-    let mut full_names = options_of(spec).candidates(name);
+    let mut full_names = ServiceOptions::of(spec).candidates(name);
     check(
         !is_own && full_names.all(|full| state.service_with_dns_name(&full).is_none()),
         format_args!("label {label}: {name} is already the name of a service"),

@@ -1,0 +1,29 @@
+//! Translates a plan for either proxy. Pure.
+use shoal_decisions::traffic::{Missing, Plan, WhenEmpty};
+use shoal_model::TableService;
+use shoal_routes::{ServiceTasks, Share};
+
+/// The caller fills in the addresses of the backends, and applies the plan's access.
+pub(super) fn service_tasks(service: &TableService, plan: &Plan<'_>) -> ServiceTasks {
+    let Plan { access: _, backends: _, preferred, canaries, affinity, when_empty } = plan;
+    let WhenEmpty { missing, wakes, wait_seconds } = *when_empty;
+    let canaries = canaries.iter().map(|share| Share {
+        service: share.service.id.clone(),
+        weight: share.canary.weight,
+        header: share.canary.header.clone(),
+    });
+    ServiceTasks {
+        name: service.name.clone(),
+        serving: Default::default(),
+        silent: Vec::new(),
+        preferred: preferred.clone(),
+        spill_at: service.options.near_limit,
+        is_changing: missing != Missing::None,
+        is_withdrawn: missing == Missing::Withdrawn,
+        has_successor: missing == Missing::Changing { has_successor: true },
+        has_affinity: affinity.is_some(),
+        wait_seconds,
+        wakes,
+        canaries: canaries.collect(),
+    }
+}
