@@ -19,6 +19,8 @@ mod attachable;
 mod bans;
 mod change_log;
 mod checks;
+#[cfg(test)]
+mod combinations;
 mod cuts;
 mod direct;
 mod error;
