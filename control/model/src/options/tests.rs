@@ -74,7 +74,7 @@ fn a_refusal_names_the_label_and_what_is_allowed() {
         (ALGORITHM, "leastconn", "round-robin"),
         (AFFINITY, "cookie", "client-ip or none"),
         (AFFINITY_TIMEOUT, "25h", "1s to 24h"),
-        (AFFINITY_TIMEOUT, "90", "1s to 24h"),
+        (AFFINITY_TIMEOUT, "1.5s", "1s to 24h"),
         (AFFINITY_TIMEOUT, "10m", "without shoal.lb.affinity=client-ip"),
         (PREFER_LOCAL, "yes", "true or false"),
         (CANARY_OF, "a b", "the name of a service"),
