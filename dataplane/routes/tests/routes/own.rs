@@ -87,7 +87,7 @@ fn a_wrong_label_is_refused_by_its_name_and_closes_the_route() {
         ("users", "ines:plum", "htpasswd"),
         ("allow", " , ", "empty"),
         ("allow", "office", "not an address"),
-        ("drain", "30", "not a duration"),
+        ("drain", "30x", "not a duration"),
     ] {
         let label = format!("shoal.http.{key}");
         let error = check_own_labels([("shoal.http.host", "a"), (&*label, value)].into_iter());
