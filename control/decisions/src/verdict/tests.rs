@@ -216,3 +216,19 @@ fn a_release_that_fails_the_readiness_check_is_worse_unless_it_may_be_a_replica(
         assert_eq!(court.versions().iter().filter(|version| **version == 1).count() == 2, is_worse);
     }
 }
+
+#[test]
+fn a_release_is_not_blamed_if_the_old_tasks_fail_the_readiness_check_too() {
+    let mut court = Court::new(2, |config| config.order = Some(Order::START_FIRST));
+    court.world.set_service("web", |service| {
+        let labels = service.spec.labels.get_or_insert_default();
+        labels.insert("shoal.lb.check".to_owned(), "tcp:80".to_owned());
+    });
+    let running = Vec::from_iter(court.world.running("web").iter().map(|task| task.id.clone()));
+    for task in running {
+        court.world.set_readiness(&task, shoal_model::checks::Readiness::Withdrawn);
+    }
+    court.pass(70, NONE, NONE);
+    let verification = court.world.of("web").verification().unwrap();
+    assert!(!verification.is_worse, "{}", verification.figures);
+}

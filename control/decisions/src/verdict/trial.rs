@@ -142,7 +142,11 @@ fn has_withdrawn_task(state: &State, service: &Service) -> bool {
     let is_worse = |task: &Task| {
         Serving::of(state, task) == Serving::Withdrawn && !task.succeeds_withdrawn_task()
     };
+    let others = state.tasks_of_service(&service.id).filter(|task| !service.awaits_verdict(task));
+    // If all other tasks fail too, the cause is one that they share, such as a database.
+    let is_shared = others.map(|task| Serving::of(state, task)).max() == Some(Serving::Withdrawn);
     step.any(is_worse)
+        && !is_shared
         && ServiceOptions::of(&service.spec)
             .checks
             .is_some_and(|own| !own.expects_withdrawn_tasks())
