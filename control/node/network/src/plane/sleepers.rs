@@ -5,7 +5,6 @@
 //! and a task's node sees the open ones.
 #![expect(unsafe_code, reason = "tokio registers descriptors only by an unsafe call")]
 use super::Plane;
-use crate::services::http_ports;
 use anyhow::Result;
 use shoal_common::{boxed, next_tick};
 use shoal_lb::{Wakes, service_hashes};
@@ -13,7 +12,6 @@ use shoal_links::{LinksError, NetNs, established, listeners};
 use shoal_model::{NodeTable, TableService};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
     sync::Arc,
     time::Duration,
 };
@@ -97,21 +95,11 @@ impl SleeperWatch {
     fn has_clients(&self, service: &TableService, task: &str) -> Result<bool> {
         let Some(netns) = self.plane.netns_of(task) else { return Ok(false) };
         let has_accepted = self.plane.with_lb(|lb| Ok(lb.has_accepted(task)))?;
-        let proxies = self.plane.proxy_addresses();
-        let mesh_ports = http_ports(service);
-        if !has_accepted
-            || !service.options.is_checked && proxies.is_empty() && mesh_ports.is_empty()
-        {
+        if !has_accepted || !service.options.is_checked {
             return Ok(has_accepted);
         }
-        // The proxies count their requests themselves, and keep idle connections open.
-        let table = Arc::clone(&self.plane.desired.lock().table);
-        let is_proxied = move |peer: IpAddr, port: u16| {
-            proxies.contains(&peer) || mesh_ports.contains(&port) && is_container(&table, peer)
-        };
-        // The counted connection may also be the readiness check's. In doubt, the task stays.
-        let inside = move || has_other_peer(is_proxied);
-        Ok(NetNs::open(&netns).and_then(|netns| netns.run_in(inside)?).unwrap_or(true))
+        // The counted connection may be the readiness check's. In doubt, the task stays.
+        Ok(NetNs::open(&netns).and_then(|netns| netns.run_in(has_other_peer)?).unwrap_or(true))
     }
 }
 
@@ -130,23 +118,12 @@ fn called(table: &NodeTable, hashes: &BTreeSet<u64>) -> BTreeSet<String> {
     called
 }
 
-fn is_container(table: &NodeTable, address: IpAddr) -> bool {
-    table.networks.iter().any(|network| match address {
-        IpAddr::V4(address) => network.subnet.contains(address),
-        IpAddr::V6(address) => network.subnet6.is_some_and(|subnet| subnet.contains(address)),
-    })
-}
-
-/// Whether this thread's namespace has accepted a connection from elsewhere, apart from the proxies.
-fn has_other_peer(is_proxied: impl Fn(IpAddr, u16) -> bool) -> Result<bool, LinksError> {
+/// Whether this thread's namespace has accepted a connection from elsewhere.
+fn has_other_peer() -> Result<bool, LinksError> {
     let ports = BTreeSet::from_iter(listeners()?.iter().map(|listener| listener.at.port()));
     let open = established()?;
     Ok(open.iter().any(|one| {
         let peer = one.peer.ip();
-        let port = one.local.port();
-        ports.contains(&port)
-            && peer != one.local.ip()
-            && !peer.is_loopback()
-            && !is_proxied(peer.to_canonical(), port)
+        ports.contains(&one.local.port()) && peer != one.local.ip() && !peer.is_loopback()
     }))
 }
