@@ -86,6 +86,7 @@ pub(crate) struct PeerSession {
     demand: demand::Demand,
     handshakes: handshake::Handshakes,
     visit: Option<measuring::Visit>,
+    total_loss: Option<measuring::TotalLoss>,
     cipher: Cipher,
     /// When the peer last responded in a session.
     last_heard: Option<Instant>,
@@ -140,6 +141,7 @@ impl PeerSession {
             demand: demand::Demand::default(),
             handshakes: handshake::Handshakes::default(),
             visit: None,
+            total_loss: None,
             cipher: Cipher::default(),
             last_heard: None,
             last_probes: None,

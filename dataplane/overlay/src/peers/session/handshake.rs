@@ -146,6 +146,7 @@ impl PeerSession {
         self.record.handshake_completed(self.tunnel.session_cipher(), now);
         self.handshakes = Handshakes::default();
         self.last_heard = Some(now);
+        self.outdate_total_loss();
         self.handle_recovery();
     }
 

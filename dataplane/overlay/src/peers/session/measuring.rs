@@ -21,6 +21,15 @@ pub(super) struct Visit {
     is_check: bool,
 }
 
+/// The last measurement got no reply.
+#[derive(Clone, Copy)]
+pub(super) struct TotalLoss {
+    /// When it ended, if the peer sent nothing at all meanwhile.
+    silent_until: Option<Instant>,
+    /// Whether a handshake has since shown that both directions work.
+    is_outdated: bool,
+}
+
 impl PeerSession {
     /// Measures the path for someone who waits for the result.
     pub(crate) fn check_path(&mut self, depth: Depth, out: &mut Batch, now: Instant) {
@@ -73,19 +82,44 @@ impl PeerSession {
     /// There is no session in which probes could be sent.
     pub(super) fn fail_visit(&mut self, now: Instant) {
         if let Some(path) = &self.path
-            && self.visit.is_some()
+            && let Some(visit) = self.visit
             && self.record.has_had_session()
         {
             let report =
                 PathReport { loss: Some(1.0), mtu: path.report().mtu, ..PathReport::default() };
             self.record.path_measured(report, now);
+            self.set_total_loss(visit.since, now);
         }
         self.end_visit();
     }
 
+    fn set_total_loss(&mut self, started: Instant, now: Instant) {
+        let was_silent = self.last_heard < Some(started);
+        self.total_loss =
+            Some(TotalLoss { silent_until: was_silent.then_some(now), is_outdated: false });
+    }
+
+    pub(super) fn outdate_total_loss(&mut self) {
+        self.total_loss.iter_mut().for_each(|loss| loss.is_outdated = true);
+    }
+
+    /// Measures a failed path again when its peer is back. An idle path would otherwise count as
+    /// blocked until the survey gets to it. A path that works in one direction only is never silent,
+    /// and so stays with the survey's backoff.
+    pub(super) fn measure_if_returned(&mut self, out: &mut Batch, now: Instant) {
+        let Some(loss) = self.total_loss else { return };
+        let has_broken_silence = loss.silent_until.is_some() && self.last_heard > loss.silent_until;
+        let is_busy = self.visit.is_some() || self.is_measuring(now);
+        if (loss.is_outdated || has_broken_silence) && !is_busy {
+            self.total_loss = Some(TotalLoss { silent_until: None, is_outdated: false });
+            let depth = self.demand.depth(now).unwrap_or(Depth::Brief);
+            self.begin_visit(Visit { since: now, is_check: false }, depth, out, now);
+        }
+    }
+
     /// Whether the last handshakes, or all of the last probes, got no response.
     pub(crate) fn has_failed(&self) -> bool {
-        self.record.is_unanswered() || self.path.as_ref().and_then(PathProber::retry_at).is_some()
+        self.record.is_unanswered() || self.total_loss.is_some()
     }
 
     pub(super) fn handle_recovery(&mut self) {
@@ -121,8 +155,14 @@ impl PeerSession {
         self.last_probes = Some(now);
         let (requests, started) = path.advance(checks_mtu, now);
         if let Some(started) = started {
-            path.report().log(addresses.peer);
-            self.record.path_measured(path.report(), started);
+            let report = path.report();
+            report.log(addresses.peer);
+            self.record.path_measured(report, started);
+            if report.loss == Some(1.0) {
+                self.set_total_loss(started, now);
+            } else {
+                self.total_loss = None;
+            }
             if self.visit.is_some_and(|visit| started >= visit.since) {
                 self.end_visit();
             }

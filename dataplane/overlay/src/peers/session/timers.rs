@@ -31,6 +31,7 @@ impl PeerSession {
         if let Some(priority) = self.handshakes.deferred.take() {
             self.request_handshake(priority, out, now);
         }
+        self.measure_if_returned(out, now);
         if self.visit.is_some() {
             self.prepare(out, now);
         }

@@ -202,6 +202,26 @@ fn the_failures_that_the_rotation_found_during_an_outage_end_with_it() {
 }
 
 #[test]
+fn a_path_that_failed_in_an_outage_is_measured_when_its_peer_returns() {
+    // After the longer pause the probes have no session, and the peer begins the next one.
+    for idle_seconds in [1, 40] {
+        let mut star = Star::new(10).without_rotation();
+        let loss = |star: &Star| star.status(1).path.and_then(|(path, _)| path.loss);
+        star.send(1, HUB, 100);
+        star.pass(idle_seconds);
+        star.blocked.extend(HUB..=10);
+        let Node { peers, out, .. } = &mut star.nodes[HUB];
+        peers.probe_paths(vec![1], out, Instant::now());
+        star.pass(10);
+        assert_eq!(loss(&star), Some(1.0));
+        star.blocked.clear();
+        star.send(1, HUB, 100);
+        star.pass(2);
+        assert_eq!(loss(&star), Some(0.0), "after {idle_seconds} s without traffic");
+    }
+}
+
+#[test]
 fn a_short_exchange_needs_no_timer_and_costs_one_handshake() {
     let mut star = Star::new(10).without_rotation();
     star.send(HUB, 1, 100);
