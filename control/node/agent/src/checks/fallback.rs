@@ -130,6 +130,15 @@ impl Fallback {
             now + Backoff::jittered(uncovered.pause.advance(), self.random.random());
     }
 
+    /// This node has woken so much later than it asked for. In a severe overload no poll gets a
+    /// response, so the responses' times cannot slow the polls down.
+    pub(super) fn handle_timer_delay(&mut self, delay: Duration) {
+        if delay > LATE_RESPONSE {
+            tracing::debug!(?delay, "this node is late; polling less often for readiness results");
+            self.poll_spacing = MAX_POLL_SPACING;
+        }
+    }
+
     /// Returns when to plan again. `needed` includes the nodes that relays cover.
     pub(super) fn plan(&mut self, needed: usize, now: Duration) -> Option<Duration> {
         let next_stream = self.plan_streams(needed, now);

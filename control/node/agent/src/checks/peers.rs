@@ -98,6 +98,8 @@ impl Exchange<'_> {
             // The list of managers is read at a tick at which the pings wake this process anyway.
             let tick = next_tick(PING_INTERVAL);
             let wake_at = self.sources.poll_timeout().map_or(tick, |due| tick.min(began + due));
+            let has_timer = self.has_checks;
+            let wake_at = wake_at.max(Instant::now());
             tokio::select! {
                 changed = needs.changed() => {
                     if changed.is_err() {
@@ -108,7 +110,10 @@ impl Exchange<'_> {
                 }
                 Some(event) = events.recv() => self.sources.handle_event(event, began.elapsed()),
                 Ok(()) = unserved.changed() => {}
-                () = sleep_until(wake_at), if self.has_checks => {}
+                () = sleep_until(wake_at), if has_timer => {}
+            }
+            if has_timer {
+                self.sources.handle_timer_delay(wake_at.elapsed());
             }
             self.sources.has_unserved = !unserved.borrow_and_update().is_empty();
             self.follow_managers(began.elapsed());

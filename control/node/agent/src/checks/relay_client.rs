@@ -25,6 +25,9 @@ const MAX_RETRY: Duration = Duration::from_secs(8);
 /// would otherwise crowd out sessions and Raft on a manager that is already overloaded.
 const NODES_PER_FACTOR: usize = 16;
 const MAX_FACTOR: usize = 8;
+/// The longest pause also grows, by this much. A node polls its peers until it has a relay again, so
+/// a longer pause would only prolong an overload.
+const MAX_RETRY_PER_NODE: Duration = Duration::from_millis(100);
 /// A manager of an earlier version refuses every attempt until it is upgraded.
 const EARLIER_MANAGER_PAUSE: Duration = Duration::from_secs(30);
 
@@ -67,8 +70,8 @@ impl RelayClient {
                     }
                 }
             }
-            let factor = retry_factor(needed.borrow().peers.len());
-            sleep(pause.advance_with_jitter() * factor).await;
+            let pause = retry_pause(pause.advance(), needed.borrow().peers.len());
+            sleep(Backoff::jittered(pause, rand::random())).await;
         }
     }
 
@@ -141,8 +144,10 @@ async fn ping(outgoing: &mpsc::Sender<Json>, ponged: &Notify) -> Result<Infallib
     }
 }
 
-fn retry_factor(nodes: usize) -> u32 {
-    nodes.div_ceil(NODES_PER_FACTOR).clamp(1, MAX_FACTOR) as u32
+fn retry_pause(backoff: Duration, nodes: usize) -> Duration {
+    let factor = nodes.div_ceil(NODES_PER_FACTOR).clamp(1, MAX_FACTOR) as u32;
+    let longest = MAX_RETRY_PER_NODE.saturating_mul(nodes as u32).max(MAX_RETRY);
+    (backoff * factor).min(longest)
 }
 
 #[cfg(test)]
@@ -151,6 +156,8 @@ mod tests {
 
     #[test]
     fn only_large_clusters_retry_less_often() {
-        assert_eq!([0, 16, 17, 100, 10_000].map(retry_factor), [1, 1, 2, 7, 8]);
+        let pauses = |backoff| [0, 16, 17, 100, 10_000].map(|nodes| retry_pause(backoff, nodes));
+        assert_eq!(pauses(FIRST_RETRY), [1, 1, 2, 7, 8].map(|factor| FIRST_RETRY * factor));
+        assert_eq!(pauses(MAX_RETRY), [8, 8, 8, 10, 64].map(Duration::from_secs));
     }
 }

@@ -166,6 +166,10 @@ impl Sources {
         }
     }
 
+    pub(super) fn handle_timer_delay(&mut self, delay: Duration) {
+        self.fallback.handle_timer_delay(delay);
+    }
+
     /// Advances the timers, and returns the changes for the data plane by node ID.
     pub(super) fn poll_updates(&mut self, now: Duration) -> BTreeMap<String, ResultUpdate> {
         let expired = self.silent_at.iter().filter(|(_, end)| **end <= now);

@@ -109,6 +109,16 @@ fn slow_responses_reduce_the_polls() {
 }
 
 #[test]
+fn a_node_whose_own_timer_was_late_polls_less_often() {
+    let count = |delay| {
+        let mut sources = needing(1, |_| Urgency::Ordinary);
+        sources.handle_timer_delay(delay);
+        polled(&mut sources, MS, MINUTE / 2).len()
+    };
+    assert!(count(2_000 * MS) * 10 < count(10 * MS));
+}
+
+#[test]
 fn nodes_do_not_all_poll_the_same_node() {
     let first = |seed| polled(&mut needing(seed, |_| Urgency::Ordinary), MS, 2_000 * MS).remove(0);
     assert!(BTreeSet::from_iter((0..20).map(first)).len() > 15);
