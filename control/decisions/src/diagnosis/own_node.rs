@@ -57,7 +57,7 @@ pub fn node_status(node: &OwnNode<'_>, now: Timestamp) -> ClusterStatus {
 }
 
 /// The status that a manager without a leader knows: which managers answer it, and its own health.
-/// `since`: when it lost the leader.
+/// `since`: when it lost the leader; `None` if it still has one, which has not responded.
 pub fn without_leader(
     node: &OwnNode<'_>,
     others: &[ManagerContact],
@@ -66,11 +66,20 @@ pub fn without_leader(
 ) -> ClusterStatus {
     // Its agent gets no answer from a leader, either.
     let mut findings = own_findings(&OwnNode { session_error: "", ..node.clone() }, now);
-    // No election helps if the only manager has failed.
-    if !others.is_empty() || node.manager_error.is_empty() {
+    let all_respond = !others.is_empty() && others.iter().all(|other| other.error.is_none());
+    if all_respond && since.is_none() && node.manager_error.is_empty() {
+        findings.push(slow_leader());
+    } else if !others.is_empty() || node.manager_error.is_empty() {
+        // No election helps if the only manager has failed.
         findings.push(quorum_lost(others, since));
     }
     ClusterStatus::new(now, None, findings)
+}
+
+fn slow_leader() -> Finding {
+    let what = "the leader did not respond in time, although the managers reach each other";
+    let remedy = "try again; if that keeps happening, give the leader more CPU time";
+    finding(Severity::Warning, Fault::NodeOverloaded, "cluster", what.to_owned(), remedy)
 }
 
 /// The finding of a manager without a leader, which has tried to reach these others.

@@ -80,8 +80,14 @@ fn a_lost_quorum_names_the_managers_that_do_not_answer() {
     let expected = "1 of the 3 managers respond, and 2 are needed to change anything; no response from \
                     gamma (192.0.2.3:2377): refused; delta (192.0.2.3:2377): no answer";
     assert_eq!(what, expected);
-    let status = without_leader(&node, &[manager("gamma", None)], None, Timestamp(9));
-    assert!(status.findings[0].what.contains("none of the 2 managers is the leader"), "{status:?}");
+    let what = |since| {
+        without_leader(&node, &[manager("gamma", None)], since, Timestamp(9))
+            .findings
+            .remove(0)
+            .what
+    };
+    assert!(what(Some(Timestamp(3))).contains("none of the 2 managers is the leader"));
+    assert!(what(None).starts_with("the leader did not respond in time"));
 }
 
 #[test]
