@@ -87,7 +87,8 @@ pub(crate) fn control_port(node: &shoal_model::Node) -> Option<u16> {
 
 /// See [`TablePeer::no_relay`].
 pub(crate) fn no_relay(node: &shoal_model::Node) -> bool {
-    node.labels.get(shoal_labels::RELAY).is_some_and(|value| shoal_labels::word(value) == "false")
+    shoal_labels::read(&node.labels, shoal_labels::RELAY, shoal_labels::parse_flag)
+        == Ok(Some(false))
 }
 
 /// Whether the task has a node and may have a container there.

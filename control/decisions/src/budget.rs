@@ -6,7 +6,7 @@
 use crate::spec::network_of;
 use shoal_maps::{MAX_ALLOWED_PAIRS, MAX_BACKENDS, MAX_CLIENT_RULES, MAX_ENDPOINTS, MAX_VIPS};
 use shoal_model::{
-    Mode, Network, ObjectKind, Scaling, ServiceOptions, State, attachments, docker, option_labels,
+    Mode, Network, ObjectKind, Scaling, ServiceOptions, State, attachments, docker,
     uses_routing_mesh, uses_vip,
 };
 use std::{
@@ -153,8 +153,7 @@ fn demand(state: &State, spec: &docker::ServiceSpec) -> Demand {
         Mode::Global | Mode::GlobalJob => state.nodes.len() as u64,
     };
     let tasks = networks.iter().map(|n| 1 << (32 - n.subnet.prefix())).fold(wanted, u64::min);
-    let options =
-        ServiceOptions::from_accepted_labels(&option_labels(spec.labels.iter().flatten()));
+    let options = ServiceOptions::of(spec);
     let vips = u64::from(uses_vip(spec)) + u64::from(options.second_name().is_some());
     let members = if options.group().is_some() { shoal_model::checks::MAX_MEMBERS } else { 1 };
     // A canary's tasks are also backends of another service.

@@ -82,7 +82,7 @@ pub use fixed_addresses::{FixedAddressError, check_fixed_addresses};
 pub use frontends::{Frontend, frontends};
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};
 pub use ipam::{check_ipam, check_without_settings, ipam_config};
-pub use liveness::{Clocks, HEARTBEAT, HOST_SHUT_DOWN, Silence, check_failover, daemon_ends};
+pub use liveness::{Clocks, HEARTBEAT, HOST_SHUT_DOWN, Silence, daemon_ends};
 pub use needs::{Needs, needs};
 pub use networks::{NetworkUser, network_user};
 pub use orchestrator::{

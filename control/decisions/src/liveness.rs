@@ -11,11 +11,10 @@
 //! A node that is down is in no load balancer, with the exceptions of [`serves`]. Only the tasks of
 //! a lost node are replaced. A registration makes the node `Ready` from any of these states.
 use crate::spec::nanos;
-use shoal_labels::FAILOVER as FAILOVER_LABEL;
+use shoal_labels::Failover;
 use shoal_model::{
     Grace, Node, NodeState, Service, State,
     bugs::{self, Bug},
-    docker,
 };
 use std::time::Duration;
 
@@ -140,7 +139,7 @@ pub(crate) fn has_lost(service: Option<&Service>, node: &Node) -> bool {
 
 /// Whether the service would rather have a new task at once than wait for a silent node.
 pub(crate) fn fails_over_fast(service: Option<&Service>) -> bool {
-    service.is_some_and(|service| failover(&service.spec).as_deref() == Some("fast"))
+    service.is_some_and(|service| Failover::Fast.is_in(&service.spec.labels))
 }
 
 /// Whether the service's running tasks on this node are backends. A node that gets no tables does not
@@ -150,23 +149,6 @@ pub(crate) fn serves(service: Option<&Service>, node: &Node) -> bool {
     let is_needed =
         |grace: Grace| grace.announced || grace.follows || service.is_some_and(Service::is_single);
     node.status.state != NodeState::Down || node.is_alive() && node.grace.is_some_and(is_needed)
-}
-
-fn failover(spec: &docker::ServiceSpec) -> Option<String> {
-    spec.labels.as_ref()?.get(FAILOVER_LABEL).map(|value| shoal_labels::word(value))
-}
-
-/// Checks the label that chooses the clock.
-///
-/// # Errors
-/// The message for the user, if its value is unknown.
-pub fn check_failover(spec: &docker::ServiceSpec) -> Result<(), String> {
-    match failover(spec).as_deref() {
-        None | Some("fast" | "default") => Ok(()),
-        Some(value) => Err(format!(
-            "label {FAILOVER_LABEL}: {value:?} is not allowed; specify fast or default"
-        )),
-    }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use shoal_model::{
     HostPort, MAX_LISTED_PORTS, PortAddressError, PortKey, PortRequest, PublishedPort, Service,
     ServiceOptions, State, Transport, attachments,
     bugs::{self, Bug},
-    docker, is_in_range, option_labels, requested_ports,
+    docker, is_in_range, requested_ports,
 };
 use std::{
     cell::OnceCell,
@@ -249,10 +249,8 @@ fn check_direct(
     spec: &docker::ServiceSpec,
     publishes: bool,
 ) -> Result<(), PortError> {
-    let is_direct = |spec: &&docker::ServiceSpec| {
-        let labels = option_labels(spec.labels.iter().flatten());
-        ServiceOptions::from_accepted_labels(&labels).transport == Transport::Direct
-    };
+    let is_direct =
+        |spec: &&docker::ServiceSpec| ServiceOptions::of(spec).transport == Transport::Direct;
     let has_port = |spec: &&docker::ServiceSpec| {
         let (mesh, host) = fixed_ports(spec);
         mesh.contains(&GENEVE) || host.contains(&GENEVE)

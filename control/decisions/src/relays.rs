@@ -16,8 +16,7 @@ impl Reach {
     /// `None` until the node has reported its address.
     pub(crate) fn of(node: &Node) -> Option<Reach> {
         node.description.as_ref()?.control_addr?;
-        let label = node.labels.get(shoal_labels::RELAY);
-        if is_behind_nat(node) || label.is_some_and(|value| shoal_labels::is_true(value)) {
+        if is_behind_nat(node) || shoal_labels::is_on(&node.labels, shoal_labels::RELAY) {
             return Some(Reach::Uncertain);
         }
         Some(if node.overlay.endpoint?.is_ipv4() { Reach::Ipv4 } else { Reach::Ipv6 })

@@ -14,8 +14,8 @@ use crate::serving::{Serving, is_backend};
 use load::{CpuUse, InProgress, REQUEST_HORIZON};
 use shoal_labels::name;
 use shoal_model::{
-    Change, Fault, Finding, Object, ObjectKind, Scaling, Service, ServiceOptions, Severity, State,
-    Task, Timestamp, UpdateState, replicas_of, set_replicas,
+    Change, Fault, Finding, Object, ObjectKind, Scaling, Service, Severity, State, Task, Timestamp,
+    UpdateState, replicas_of, set_replicas,
 };
 use sight::{Gap, SilentNodes};
 use std::{
@@ -87,7 +87,7 @@ impl Scaler {
     }
 
     fn follow_service(&mut self, state: &State, id: &str, now: Timestamp) {
-        let Some(scaling) = state.services.get(id).and_then(|one| Scaling::of(&one.spec)) else {
+        let Some(scaling) = state.service_config(id).scaling else {
             self.services.remove(id);
             return;
         };
@@ -262,7 +262,11 @@ impl Scaled {
         }
         let lasting = self.withdrawn_since.values().filter(|since| now.since(**since) >= PATIENCE);
         let lost = lasting.count().min(ready);
-        if lost > 0 && ServiceOptions::of(&service.spec).is_single() { 0.0 } else { lost as f64 }
+        if lost > 0 && state.service_config(&service.id).traffic.is_single() {
+            0.0
+        } else {
+            lost as f64
+        }
     }
 
     /// The load as a number of replicas: at least, and at most, if that is known.

@@ -1,7 +1,6 @@
 //! The warning for an update during which a slow server has no task.
 use crate::volumes::mounts_volumes;
-use shoal_labels::{HTTP_PORTS, asks_for_route};
-use shoal_model::{Mode, State, TaskState, docker};
+use shoal_model::{Mode, State, TaskState, docker, is_proxied};
 
 /// Many clients give up on a request that the proxy holds for longer, seconds.
 const PATIENCE: i64 = 20;
@@ -10,11 +9,10 @@ const PATIENCE: i64 = 20;
 /// volume, since such a task cannot start first.
 pub fn slow_start_warning(state: &State, id: &str, spec: &docker::ServiceSpec) -> Option<String> {
     let order = spec.update_config.as_ref().and_then(|update| update.order);
-    let mut labels = spec.labels.iter().flatten().map(|(name, _)| name);
     let leaves_gap = matches!(Mode::of(spec), Mode::Replicated { replicas: 1 })
         && order != Some(docker::ServiceSpecUpdateConfigOrderEnum::START_FIRST)
         && !mounts_volumes(spec.task_template.as_ref()?)
-        && labels.any(|name| name == HTTP_PORTS || asks_for_route(name));
+        && is_proxied(spec);
     if !leaves_gap {
         return None;
     }
@@ -53,7 +51,7 @@ mod tests {
                 world.put(Object::Task(task.into()));
             }
             let mut spec = world.of("web").spec.clone();
-            spec.labels = Some([(HTTP_PORTS.to_owned(), "80".to_owned())].into());
+            spec.labels = Some([(shoal_labels::HTTP_PORTS.to_owned(), "80".to_owned())].into());
             spec.update_config.get_or_insert_default().order = Some(order);
             let warning = slow_start_warning(&world.state, &world.of("web").id, &spec);
             assert_eq!(warning.map(|text| text.contains("took 60 s")), warns.then_some(true));

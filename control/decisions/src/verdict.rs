@@ -78,7 +78,7 @@ impl Judge {
             if let Some(trial) = trial
                 && task.spec_version == service.spec_version
             {
-                trial.add_calls(service, task, &accepted, now);
+                trial.add_calls(state, service, task, &accepted, now);
             }
         }
     }

@@ -66,6 +66,12 @@ impl AssignedTask {
         AnonymousOwner::new(&self.task.service_id, label)
     }
 
+    /// How long it may take to serve, if its service's label says so.
+    pub fn start_timeout(&self) -> Option<std::time::Duration> {
+        let time = self.service_labels.get(shoal_labels::START_TIMEOUT)?;
+        shoal_labels::parse_time(shoal_labels::START_TIMEOUT, time).ok()
+    }
+
     /// What another node needs to fetch the image of the task's successor ahead of time.
     pub fn for_image(service: &crate::Service, task: &Task) -> AssignedTask {
         AssignedTask {

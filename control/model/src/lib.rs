@@ -63,6 +63,7 @@ mod reconnect;
 mod rows;
 mod scaling;
 pub mod scrapes;
+mod service_config;
 mod shared;
 mod sharing;
 pub mod stacks;
@@ -121,7 +122,7 @@ pub use moves::{DRAIN_MOVES_LABEL, MovePhase, MoveRequest, MoveStatus, VolumeCal
 pub use multicast::multicast_rate;
 pub use network_requests::{
     NETWORK_DRIVERS, NodeNetwork, PortRequest, attachments, cluster_attachments, config_from,
-    host_mode_ports, is_node_local, network_plugin, protocol_number, publishes_ports,
+    host_mode_ports, is_node_local, is_proxied, network_plugin, protocol_number, publishes_ports,
     requested_ports, uses_routing_mesh, uses_vip,
 };
 pub use node_health::{
@@ -151,7 +152,7 @@ pub use privileges::{Gpus, PRIVILEGE_LABELS, Privileges, parse_allowance};
 pub use progress::{
     JobStatus, Mode, ScheduleStatus, ServiceTaskCounts, UpdateFailure, UpdateState, UpdateStatus,
 };
-pub use readiness::{Expectation, MAX_AWAITED_PORTS, START_TIMEOUT_LABEL, start_timeout};
+pub use readiness::{Expectation, MAX_AWAITED_PORTS, START_TIMEOUT_LABEL};
 pub use reconnect::{manager_timeout, max_reconnect_interval, reconnect_spread};
 pub use rows::{
     ALL_NODES, Difference, MemberRow, PeerRow, Row, RowKey, Rows, ServiceRow, UnreadableRow,
@@ -161,6 +162,7 @@ pub use scaling::{
     MAX_REPLICAS, SCALE_CPU_LABEL, Scaling, ScalingError, connections_wait, replicas_of,
     scaling_warnings, set_replicas, with_scaled_replicas,
 };
+pub use service_config::{ConfigError, ServiceConfig};
 pub use shared::{Services, SharedMap, Tasks};
 pub use sharing::{NodeAbilities, PlacementGroup, SharedNetwork};
 pub use state::{

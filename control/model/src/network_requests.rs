@@ -90,6 +90,12 @@ pub fn uses_routing_mesh(spec: &docker::ServiceSpec) -> bool {
         || needs_network
 }
 
+/// Whether a proxy sees its HTTP requests, because it has mesh ports or a route.
+pub fn is_proxied(spec: &docker::ServiceSpec) -> bool {
+    let mut names = spec.labels.iter().flatten().map(|(name, _)| name);
+    names.any(|name| name == shoal_labels::HTTP_PORTS || shoal_labels::asks_for_route(name))
+}
+
 /// Whether there are [`requested_ports`], without reading all of them.
 pub fn publishes_ports(spec: &docker::ServiceSpec) -> bool {
     port_requests(spec).next().is_some()

@@ -20,7 +20,7 @@ use crate::{
 };
 use limited::is_limited;
 use serde::{Deserialize, Serialize};
-pub(crate) use shoal_labels::CANARY_OF;
+use shoal_labels::CANARY_OF;
 pub use shoal_labels::HTTP_PORTS as HTTP_PORTS_LABEL;
 use shoal_labels::{
     AFFINITY, AFFINITY_TIMEOUT, ALGORITHM, ALLOW_FROM, ALLOW_TO, CANARY_HEADER, CANARY_WEIGHT,
@@ -28,7 +28,8 @@ use shoal_labels::{
     POLICY_LIMITED as LIMITED, PREFER, PREFER_LOCAL, SCALE_MIN, SPILL_AT, TRANSPORT, WAIT, WATCH,
     name,
 };
-use std::{collections::BTreeMap, net::IpAddr, str::FromStr};
+use shoal_labels::{InvalidValue, Watch, parse_flag, parse_integer, parse_time};
+use std::{collections::BTreeMap, net::IpAddr};
 
 /// Prefix of the options for balancing.
 const BALANCING_PREFIX: &str = "shoal.lb.";
@@ -52,12 +53,8 @@ pub const STACK_NETWORKS_OPTION: &str = "stack-networks";
 
 /// Kubernetes' default of `sessionAffinityConfig.clientIP.timeoutSeconds`, seconds.
 const DEFAULT_AFFINITY: u32 = 10_800;
-/// Kubernetes' maximum, seconds.
-const MAX_AFFINITY: u32 = 86_400;
 /// Open connections or requests at which a near task counts as overloaded.
 const DEFAULT_SPILL_AT: u16 = 100;
-/// Linux gives up on an unanswered SYN after about 130 s.
-const MAX_WAIT_SECONDS: u8 = 120;
 /// Maximum number of services in one policy.
 pub const MAX_ALLOWED_SERVICES: usize = 64;
 /// Maximum number of named ports of a service.
@@ -238,6 +235,9 @@ pub enum OptionError {
         /// The allowed values.
         allowed: &'static str,
     },
+    /// The value does not have the label's type.
+    #[error(transparent)]
+    Type(#[from] InvalidValue),
     /// A list of clients is not allowed.
     #[error("label {label}: {reason}")]
     Clients {
@@ -337,15 +337,10 @@ impl ServiceOptions {
                 }
             }
             AFFINITY_TIMEOUT => {
-                let time = seconds(value).filter(|s| (1..=MAX_AFFINITY).contains(s));
-                let allowed = "a time from 1s to 24h, such as 90s or 1h30m";
-                let time = time.ok_or_else(|| refused(AFFINITY_TIMEOUT, allowed))?;
-                self.affinity = self.affinity.map(|_| time);
+                let seconds = parse_time(AFFINITY_TIMEOUT, value)?.as_secs();
+                self.affinity = self.affinity.and(u32::try_from(seconds).ok());
             }
-            PREFER_LOCAL => {
-                let yes = bool::from_str(&word);
-                self.prefer_local = yes.map_err(|_| refused(PREFER_LOCAL, "true or false"))?;
-            }
+            PREFER_LOCAL => self.prefer_local = parse_flag(PREFER_LOCAL, value)?,
             PREFER => {
                 self.near_limit = match word.as_str() {
                     "near" => Some(DEFAULT_SPILL_AT),
@@ -354,17 +349,10 @@ impl ServiceOptions {
                 }
             }
             SPILL_AT => {
-                let limit = u16::from_str(&word).ok().filter(|limit| *limit > 0);
-                let limit = limit.ok_or_else(|| refused(SPILL_AT, "an integer from 1 to 65535"))?;
-                self.near_limit = self.near_limit.and(Some(limit));
+                self.near_limit = self.near_limit.and(Some(parse_integer(SPILL_AT, value)?))
             }
             shoal_labels::CHECK => self.is_checked = true,
-            WAIT => {
-                let time = seconds(&word).and_then(|time| u8::try_from(time).ok());
-                let time = time.filter(|time| (1..=MAX_WAIT_SECONDS).contains(time));
-                self.wait_seconds =
-                    Some(time.ok_or_else(|| refused(WAIT, "a time from 1s to 2m"))?);
-            }
+            WAIT => self.wait_seconds = u8::try_from(parse_time(WAIT, value)?.as_secs()).ok(),
             TRANSPORT => {
                 self.transport = match word.as_str() {
                     "tunnel" => Transport::Tunnel,
@@ -378,11 +366,7 @@ impl ServiceOptions {
                 let name = name.ok_or_else(|| refused(CANARY_OF, "the name of a service"))?;
                 self.canary_mut().of = name.to_owned();
             }
-            CANARY_WEIGHT => {
-                let weight = u8::from_str(value).ok().filter(|weight| *weight <= 100);
-                let allowed = "an integer percentage from 0 to 100";
-                self.canary_mut().weight = weight.ok_or_else(|| refused(CANARY_WEIGHT, allowed))?;
-            }
+            CANARY_WEIGHT => self.canary_mut().weight = parse_integer(CANARY_WEIGHT, value)?,
             ALLOW_FROM | LIMITED => {
                 let refused = |allowed| refused(ALLOW_FROM, allowed);
                 // A policy that cannot be read allows less, not more.
@@ -398,7 +382,7 @@ impl ServiceOptions {
                     }
                 }
             }
-            WATCH if word == "true" => {
+            WATCH if Watch::parse(value) == Ok(Watch::All) => {
                 (self.watches_callers, self.allow_from, self.limited) = (true, None, Vec::new());
             }
             CANARY_HEADER => {
@@ -417,7 +401,7 @@ impl ServiceOptions {
             }
             NETWORKS => self.networks = value.split(',').map(str::to_owned).collect(),
             REACHES => self.reaches = value.split(',').map(str::to_owned).collect(),
-            SCALE_MIN => self.wakes = value.trim().parse() == Ok(0_u64),
+            SCALE_MIN => self.wakes = parse_integer(SCALE_MIN, value) == Ok(0_u32),
             _ if FOR_REQUESTS.contains(&label) => {
                 self.requests.insert(label.to_owned(), value.to_owned());
             }
@@ -497,8 +481,8 @@ pub fn stack_in<'a>(
 
 /// Whether a service has a label that limits or watches its connections to the outside.
 pub fn has_egress_policy(spec: &docker::ServiceSpec) -> bool {
-    let label = |name| spec.labels.as_ref().and_then(|labels| labels.get(name));
-    label(ALLOW_TO).is_some() || label(WATCH).is_some_and(|v| shoal_labels::word(v) != "false")
+    let is_watched = !matches!(Watch::read(&spec.labels), Ok(None | Some(Watch::Off)));
+    is_watched || spec.labels.as_ref().is_some_and(|labels| labels.contains_key(ALLOW_TO))
 }
 
 /// The DNS servers in a service's specification that its queries leave the container for.
@@ -591,13 +575,6 @@ fn header(text: &str) -> Option<(String, String)> {
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
     let is_value = !value.is_empty() && value.chars().all(|c| c.is_ascii_graphic() || c == ' ');
     (is_name && is_value).then(|| (name.to_ascii_lowercase(), value.to_owned()))
-}
-
-/// A positive duration that is a whole number of seconds.
-pub(crate) fn seconds(text: &str) -> Option<u32> {
-    let time = shoal_common::durations::read(text).ok()?;
-    let is_whole = time.subsec_nanos() == 0 && !time.is_zero();
-    u32::try_from(time.as_secs()).ok().filter(|_| is_whole)
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! The labels by which a service's replicas follow its load.
 use crate::{
-    HTTP_HOST_LABEL, HTTP_PORTS_LABEL, Mode, ServiceOptions, docker, host_mode_ports,
-    option_labels, options::seconds, publishes_ports, requested_ports, uses_vip,
+    HTTP_HOST_LABEL, HTTP_PORTS_LABEL, Mode, ServiceOptions, docker, host_mode_ports, is_proxied,
+    publishes_ports, requested_ports, uses_vip,
 };
 pub use shoal_labels::SCALE_CPU as SCALE_CPU_LABEL;
 use shoal_labels::{
-    SCALE_DOWN_AFTER as DOWN_AFTER, SCALE_MAX as MAX, SCALE_MIN as MIN, SCALE_REQUESTS as REQUESTS,
-    WAIT,
+    InvalidValue, SCALE_DOWN_AFTER as DOWN_AFTER, SCALE_MAX as MAX, SCALE_MIN as MIN,
+    SCALE_REQUESTS as REQUESTS, WAIT, parse_integer, parse_time, read,
 };
 use std::time::Duration;
 
@@ -14,10 +14,9 @@ const KNOWN: [&str; 5] = [MIN, MAX, REQUESTS, SCALE_CPU_LABEL, DOWN_AFTER];
 const TCP: u8 = 6;
 
 /// Maximum number of replicas of one service.
-pub const MAX_REPLICAS: u64 = 10_000;
+pub const MAX_REPLICAS: u64 = shoal_labels::MAX_REPLICAS as u64;
 /// The time for which Kubernetes' autoscaler waits, too.
 const DEFAULT_DOWN_AFTER: Duration = Duration::from_secs(300);
-const MAX_DOWN_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// Nodes report open connections once a second, and a late report must not stop a task in use.
 const MIN_TCP_DOWN_AFTER: Duration = Duration::from_secs(5);
 
@@ -38,14 +37,22 @@ pub struct Scaling {
 
 /// Why a label for scaling is refused.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("label {label}: {reason}")]
-pub struct ScalingError {
-    label: String,
-    reason: String,
+pub enum ScalingError {
+    /// The value does not have the label's type.
+    #[error(transparent)]
+    Type(#[from] InvalidValue),
+    /// The value has another form, or cannot work with this service.
+    #[error("label {label}: {reason}")]
+    Unusable {
+        /// The label's name.
+        label: String,
+        /// What is wrong, and the remedy.
+        reason: String,
+    },
 }
 
 fn refuse<T>(label: &str, reason: impl Into<String>) -> Result<T, ScalingError> {
-    Err(ScalingError { label: label.to_owned(), reason: reason.into() })
+    Err(ScalingError::Unusable { label: label.to_owned(), reason: reason.into() })
 }
 
 fn is_ours(label: &&String) -> bool {
@@ -77,10 +84,8 @@ impl Scaling {
     }
 
     fn read(spec: &docker::ServiceSpec) -> Result<Scaling, ScalingError> {
-        let count = |text: &str| text.parse().ok().filter(|count| *count <= MAX_REPLICAS);
-        let min = value(spec, MIN, "a number of replicas from 0 to 10000", count)?.unwrap_or(1);
-        let allowed = "a number of replicas from 1 to 10000";
-        let max = value(spec, MAX, allowed, |text| count(text).filter(|max| *max > 0))?;
+        let min: u64 = read(&spec.labels, MIN, parse_integer)?.unwrap_or(1);
+        let max: Option<u64> = read(&spec.labels, MAX, parse_integer)?;
         let allowed = "the requests that a task should have in progress, such as 10 or 0.7";
         let requests = value(spec, REQUESTS, allowed, |text| {
             text.parse().ok().filter(|requests| (0.01..=1e6).contains(requests))
@@ -90,10 +95,7 @@ impl Scaling {
             let per_cent: u16 = text.strip_suffix('%')?.trim_end().parse().ok()?;
             (per_cent > 0).then_some(u64::from(per_cent) * 10)
         })?;
-        let allowed = "a time from 1s to 24h, such as 90s or 1h30m";
-        let down_after = value(spec, DOWN_AFTER, allowed, |text| {
-            Some(Duration::from_secs(seconds(text)?.into())).filter(|time| *time <= MAX_DOWN_AFTER)
-        })?;
+        let down_after = read(&spec.labels, DOWN_AFTER, parse_time)?;
         let has_target = requests.is_some() || millicores.is_some();
         let max = match max {
             Some(max) if max < min => {
@@ -113,10 +115,7 @@ impl Scaling {
     }
 
     fn check_against(&self, spec: &docker::ServiceSpec) -> Result<(), ScalingError> {
-        let mut labels = spec.labels.iter().flatten().map(|(label, _)| label.as_str());
-        let is_for_proxy =
-            |label: &str| label == HTTP_PORTS_LABEL || shoal_labels::asks_for_route(label);
-        let has_proxy = labels.any(is_for_proxy);
+        let has_proxy = is_proxied(spec);
         if self.requests.is_some() && !has_proxy {
             let remedy = format!("add {HTTP_PORTS_LABEL}, or a route by {HTTP_HOST_LABEL}");
             return refuse(REQUESTS, format!("only a proxy counts requests: {remedy}"));
@@ -124,8 +123,7 @@ impl Scaling {
         if self.min == 0 {
             self.check_waking(spec, has_proxy)?;
         }
-        let options = option_labels(spec.labels.iter().flatten());
-        if self.min == 0 && ServiceOptions::from_accepted_labels(&options).canary.is_some() {
+        if self.min == 0 && ServiceOptions::of(spec).canary.is_some() {
             return refuse(
                 MIN,
                 "a canary without a task gets no requests, so nothing would start one",

@@ -1,7 +1,7 @@
 //! What services of one stack share as they would on one host: a node, and a network namespace.
 use crate::{Node, Service, docker};
 use serde::{Deserialize, Serialize};
-use shoal_labels::{MAY_FINISH, NETWORK_OF, NETWORK_WAIT, PLACEMENT_GROUP, is_true, word};
+use shoal_labels::{MAY_FINISH, NETWORK_OF, NETWORK_WAIT, PLACEMENT_GROUP, is_on, word};
 
 const STACK: &str = "com.docker.stack.namespace";
 
@@ -56,8 +56,7 @@ impl<'a> SharedNetwork<'a> {
 impl Service {
     /// Whether a task that exits with 0 by itself has done its work, and is not restarted.
     pub fn may_finish(&self) -> bool {
-        let label = self.spec.labels.as_ref().and_then(|labels| labels.get(MAY_FINISH));
-        label.is_some_and(|value| is_true(value))
+        is_on(&self.spec.labels, MAY_FINISH)
     }
 }
 

@@ -21,6 +21,7 @@ use crate::{
     index::{Index, frees_capacity},
     journal::Journal,
     objects::{Cluster, Meta, Network, Node, Service},
+    service_config::{ServiceConfig, ServiceConfigs},
     shared::{Services, Tasks},
     task::{Task, TaskState},
     time::Timestamp,
@@ -68,6 +69,8 @@ pub struct State {
     index: Index,
     #[serde(skip)]
     claims: Claims,
+    #[serde(skip)]
+    service_configs: ServiceConfigs,
     #[serde(skip)]
     capacity_version: VersionMark,
     #[serde(skip)]
@@ -128,6 +131,11 @@ impl State {
         Ok(())
     }
 
+    /// The settings in the labels of the stored service with this id. An unknown service has none.
+    pub fn service_config(&self, id: &str) -> &ServiceConfig {
+        self.service_configs.get(id)
+    }
+
     /// The time of the last transaction.
     pub fn latest(&self) -> Timestamp {
         self.latest
@@ -172,6 +180,7 @@ impl State {
             Object::Service(mut o) => {
                 self.set_update_start(&mut o, now);
                 self.claims.update_service(self.services.get(&o.id), Some(&o));
+                self.service_configs.update(self.services.get(&o.id), &o);
                 self.services.insert(o);
             }
         }
@@ -268,6 +277,7 @@ impl State {
             }
             ObjectKind::Service => {
                 self.claims.update_service(self.services.get(id), None);
+                self.service_configs.remove(id);
                 self.services.remove(id);
                 self.failures.forget_service(id);
             }

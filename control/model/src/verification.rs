@@ -1,15 +1,15 @@
 //! Updates that go on only while the new tasks answer no worse than the old: their labels, and what is stored.
 use crate::{
-    MadeBy, Mode, Service, Task, Timestamp, UpdateState, docker,
-    options::{CANARY_OF, HTTP_PORTS_LABEL, seconds},
+    ConfigError, MadeBy, Mode, OptionError, Service, Task, Timestamp, UpdateState, docker,
+    is_proxied,
 };
 use serde::{Deserialize, Serialize};
 pub use shoal_labels::VERIFY as VERIFY_LABEL;
-use shoal_labels::{VERIFY_ERRORS as ERRORS, VERIFY_LATENCY as LATENCY, VERIFY_WAIT as WAIT};
+use shoal_labels::{
+    CANARY_OF, LabelMap as _, VERIFY_ERRORS as ERRORS, VERIFY_LATENCY as LATENCY,
+    VERIFY_WAIT as WAIT, is_on, name, parse_flag, parse_time, read,
+};
 use std::time::Duration;
-
-/// The longest wait of a step, seconds.
-const MAX_WAIT: u32 = 3_600;
 
 /// How much worse new tasks may be, from a service's labels.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -33,65 +33,52 @@ impl Tolerance {
     ///
     /// # Errors
     ///
-    /// With the text for the user, if a label is wrong or cannot work.
-    pub fn of(spec: &docker::ServiceSpec) -> Result<Option<Tolerance>, String> {
-        let labels = || spec.labels.iter().flatten();
-        let mut own: Vec<_> = labels()
-            .filter(|(label, _)| [VERIFY_LABEL, ERRORS, LATENCY, WAIT].contains(&label.as_str()))
-            .collect();
-        own.sort();
-        let mut tolerance = Tolerance::default();
-        for (label, value) in &own {
-            tolerance.set(label, value)?;
-        }
-        if let Some((label, _)) = own.first().filter(|(label, _)| *label != VERIFY_LABEL) {
-            return Err(format!(
-                "label {label} has no effect without {VERIFY_LABEL}=true: add that, or remove this"
-            ));
-        }
-        if !is_wanted(spec) {
-            return Ok(None);
-        }
-        if Mode::of(spec).is_job() {
-            return Err(format!("label {VERIFY_LABEL}: a job is not updated in steps"));
-        }
-        Ok(Some(tolerance))
-    }
-
-    fn set(&mut self, label: &str, value: &str) -> Result<(), String> {
-        let refused =
-            |allowed| format!("label {label}: {value:?} is not allowed; specify {allowed}");
-        let word = shoal_labels::word(value);
-        let number = |text: &str| text.trim().parse::<f64>().ok();
-        match label {
-            VERIFY_LABEL => drop(word.parse::<bool>().map_err(|_| refused("true or false"))?),
-            ERRORS => {
-                // Without its sign, 0.05 could be a share or a percentage.
-                let percent = word.strip_suffix('%').and_then(number);
-                let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
-                self.errors = percent.ok_or_else(|| refused("0% to 100%, such as 0.5%"))? / 100.0;
+    /// If a label is wrong or cannot work.
+    pub fn of(spec: &docker::ServiceSpec) -> Result<Option<Tolerance>, ConfigError> {
+        let labels = &spec.labels;
+        let is_wanted = read(labels, VERIFY_LABEL, parse_flag)?;
+        let default = Tolerance::default();
+        let tolerance = Tolerance {
+            errors: labels.value(ERRORS).map_or(Ok(default.errors), parse_errors)?,
+            latency: labels.value(LATENCY).map_or(Ok(default.latency), parse_latency)?,
+            wait: read(labels, WAIT, parse_time)?.unwrap_or(default.wait),
+        };
+        let detail = [ERRORS, LATENCY, WAIT].into_iter().find(|name| labels.value(name).is_some());
+        match (is_wanted, detail) {
+            (None, Some(label)) => {
+                Err(OptionError::Alone { label, missing: concat!(name!(VERIFY), "=true") }.into())
             }
-            LATENCY if word == "off" => self.latency = None,
-            LATENCY => {
-                let factor = number(word.strip_suffix('x').unwrap_or(&word));
-                let factor = factor.filter(|factor| (1.4..=100.0).contains(factor));
-                let allowed = "a factor from 1.4x to 100x, or off";
-                self.latency = Some(factor.ok_or_else(|| refused(allowed))?);
-            }
-            WAIT => {
-                let time = seconds(&word).filter(|time| *time <= MAX_WAIT);
-                let time = time.ok_or_else(|| refused("a time from 1s to 1h, such as 1m30s"))?;
-                self.wait = Duration::from_secs(time.into());
-            }
-            _ => {}
+            (None | Some(false), _) => Ok(None),
+            (Some(true), _) if Mode::of(spec).is_job() => Err(ConfigError::VerifiedJob),
+            (Some(true), _) => Ok(Some(tolerance)),
         }
-        Ok(())
     }
 }
 
-fn is_wanted(spec: &docker::ServiceSpec) -> bool {
-    let value = spec.labels.as_ref().and_then(|labels| labels.get(VERIFY_LABEL));
-    value.is_some_and(|value| shoal_labels::is_true(value))
+fn parse_errors(value: &str) -> Result<f64, OptionError> {
+    let word = shoal_labels::word(value);
+    // Without its sign, 0.05 could be a share or a percentage.
+    let percent = word.strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
+    let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
+    percent.map(|percent| percent / 100.0).ok_or_else(|| OptionError::Value {
+        label: ERRORS,
+        value: value.to_owned(),
+        allowed: "0% to 100%, such as 0.5%",
+    })
+}
+
+fn parse_latency(value: &str) -> Result<Option<f64>, OptionError> {
+    let word = shoal_labels::word(value);
+    if word == "off" {
+        return Ok(None);
+    }
+    let factor = word.strip_suffix('x').unwrap_or(&word).trim().parse::<f64>().ok();
+    let factor = factor.filter(|factor| (1.4..=100.0).contains(factor));
+    factor.map(Some).ok_or_else(|| OptionError::Value {
+        label: LATENCY,
+        value: value.to_owned(),
+        allowed: "a factor from 1.4x to 100x, or off",
+    })
 }
 
 /// What has been decided about an update's new tasks.
@@ -123,15 +110,12 @@ pub struct Verification {
 impl Service {
     /// Whether its updates are verified.
     pub fn verifies(&self) -> bool {
-        is_wanted(&self.spec) && !self.mode().is_job()
+        is_on(&self.spec.labels, VERIFY_LABEL) && !self.mode().is_job()
     }
 
     /// Whether a proxy sees its requests. Otherwise only its own calls can verify an update.
     pub fn has_proxied_requests(&self) -> bool {
-        self.spec.labels.iter().flatten().any(|(label, _)| {
-            [HTTP_PORTS_LABEL, CANARY_OF].contains(&label.as_str())
-                || shoal_labels::asks_for_route(label)
-        })
+        is_proxied(&self.spec) || self.spec.labels.value(CANARY_OF).is_some()
     }
 
     /// What has been decided about its last update.
@@ -165,10 +149,12 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::HTTP_PORTS_LABEL;
 
     fn read(labels: &[(&str, &str)]) -> Result<Option<Tolerance>, String> {
         let labels = labels.iter().map(|(label, value)| (label.to_string(), value.to_string()));
-        Tolerance::of(&docker::ServiceSpec { labels: Some(labels.collect()), ..Default::default() })
+        let spec = docker::ServiceSpec { labels: Some(labels.collect()), ..Default::default() };
+        Tolerance::of(&spec).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -13,7 +13,7 @@ pub use destinations::{ALL_PORTS, Destinations, ListError, MAX_DESTINATIONS, Por
 pub use suggestion::{Observation, SeenCaller, Subject, Suggestion, suggest};
 
 use serde::{Deserialize, Serialize};
-use shoal_labels::{ALLOW_TO, WATCH, word};
+use shoal_labels::{ALLOW_TO, InvalidValue, WATCH, Watch};
 
 /// The policy of a service for connections that leave the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -31,8 +31,8 @@ pub enum PolicyError {
     #[error("label {ALLOW_TO}: {0}")]
     List(ListError),
     /// The label that watches has another value than its words.
-    #[error("label {WATCH}: {0:?} is not allowed; specify true, egress or false")]
-    Watch(String),
+    #[error(transparent)]
+    Watch(#[from] InvalidValue),
 }
 
 impl Policy {
@@ -43,11 +43,8 @@ impl Policy {
     pub fn parse<'a>(
         label: impl Fn(&str) -> Option<&'a String>,
     ) -> Result<Option<Policy>, PolicyError> {
-        let watches = match label(WATCH).map(|value| word(value)).as_deref() {
-            Some("true" | "egress") => true,
-            Some("false") | None => false,
-            Some(other) => return Err(PolicyError::Watch(other.to_owned())),
-        };
+        let watch = label(WATCH).map(|value| Watch::parse(value)).transpose()?;
+        let watches = matches!(watch, Some(Watch::All | Watch::Egress));
         let allowed = label(ALLOW_TO).map(|list| list.parse()).transpose();
         let allowed = allowed.map_err(PolicyError::List)?;
         let applies = watches || allowed.is_some();

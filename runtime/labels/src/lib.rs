@@ -1,23 +1,30 @@
 //! The table of all labels that Shoal reads or sets, and the check of an object's labels against it.
 //! Pure.
 //!
-//! A new label is a row in `table.rs`. The row gives it a constant, its check and its line in the
-//! manual. The code that uses the label reads its value, and refuses a wrong one. A label that
-//! affects traffic also has a row in `effects.rs`.
+//! A new label is a row in `table.rs`. The row gives it a constant, a type, a rule for deployers, and
+//! its entries in the manual and in the schema for editors. `values.rs` reads numbers, times and words
+//! by that type; other forms have one reader where they are used. A label that affects traffic also has
+//! a row in `effects.rs`.
 #![forbid(unsafe_code)]
 
 mod check;
+mod choices;
 mod effects;
 mod problem;
 mod spelling;
 mod table;
 mod traefik;
+mod values;
 
 pub use check::{Labels, admit, check, check_service};
+pub use choices::{Anonymous, Binds, Failover, Rebalance, Watch};
 pub use effects::{Effect, FrontendKind, TRAFFIC_LABELS, TrafficLabel};
 pub use problem::{Problem, Weight};
 pub use spelling::resembles_guard;
 pub use table::*;
+pub use values::{
+    InvalidValue, LabelMap, Type, is_on, parse_flag, parse_integer, parse_time, read,
+};
 
 /// A row of the table.
 #[derive(Debug)]
@@ -34,8 +41,48 @@ pub struct Label {
     pub default: &'static str,
     /// Whether it protects something, so that a mistake in its name or place is refused.
     pub guards: bool,
+    /// What a deployer may do with it.
+    pub class: LabelClass,
     /// Its line in the manual.
     pub effect: &'static str,
+    replaces_when: &'static str,
+}
+
+impl Label {
+    /// Whether a change of the label replaces a service's tasks.
+    pub fn replaces_tasks(&self) -> Replaces {
+        if self.places.contains(&Place::Tasks) {
+            Replaces::Always
+        } else if self.replaces_when.is_empty() {
+            Replaces::Never
+        } else {
+            Replaces::When(self.replaces_when)
+        }
+    }
+}
+
+/// Whether a change replaces tasks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Replaces {
+    /// It applies to the running tasks.
+    Never,
+    /// Only under this condition, in the manual's words.
+    When(&'static str),
+    /// The label is a part of the task.
+    Always,
+}
+
+/// What a deployer may do with a label that Shoal reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LabelClass {
+    /// It may set it. The values of routes are checked with the service.
+    Free,
+    /// Its value has to be the name of an object of the deployer.
+    OwnName,
+    /// It may keep the value that an admin has given. A stolen token then deletes no backups.
+    Kept,
+    /// An object with it is closed to deployers.
+    Admin,
 }
 
 /// What can have labels.
@@ -76,17 +123,6 @@ impl Place {
             Place::Cluster => "the cluster",
         }
     }
-}
-
-/// The values of a label.
-#[derive(Clone, Copy, Debug)]
-pub enum Type {
-    /// One of these, as [`word`] reads it.
-    Words(&'static [&'static str]),
-    /// A duration, with its range in the manual's words.
-    Time(&'static str),
-    /// A form that the label's reader checks, in the manual's words.
-    Form(&'static str),
 }
 
 /// The row of this exact name.

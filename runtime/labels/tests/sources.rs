@@ -1,5 +1,5 @@
 //! Holds the manual and the other crates against the table.
-use shoal_labels::{ALL, Effect, FrontendKind, Label, TRAFFIC_LABELS, Type};
+use shoal_labels::{ALL, Effect, FrontendKind, Label, Replaces, TRAFFIC_LABELS};
 use std::{
     env, fs,
     path::{Path, PathBuf},
@@ -62,6 +62,13 @@ fn table(topic: &str) -> String {
     if topic == "effects" {
         return effects();
     }
+    if topic == "replacing" {
+        let rows = ALL.iter().filter_map(|row| match row.replaces_tasks() {
+            Replaces::When(condition) => Some(format!("| `{}` | {condition} |\n", row.name)),
+            Replaces::Never | Replaces::Always => None,
+        });
+        return "| label | replaces tasks if |\n|---|---|\n".to_owned() + &String::from_iter(rows);
+    }
     if topic == "exemptions" {
         let rows =
             (1..).zip(reasons()).map(|(number, reason)| format!("| ({number}) | {reason} |\n"));
@@ -77,10 +84,7 @@ fn table(topic: &str) -> String {
     let row = |row: &&Label| {
         let name = format!("`{}`{}", row.name, if row.guards { " (strict)" } else { "" });
         let places = Vec::from_iter(row.places.iter().map(|place| format!("{place:?}")));
-        let value = match row.value {
-            Type::Words(words) => format!("`{}`", words.join("`, `")),
-            Type::Time(form) | Type::Form(form) => form.to_owned(),
-        };
+        let value = row.value.manual();
         line([&name, &places.join(", ").to_lowercase(), &value, row.effect, row.default])
     };
     let head =

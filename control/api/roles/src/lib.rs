@@ -3,7 +3,7 @@
 //! do not name.
 //!
 //! The checks are lists of what is allowed: [`FIELDS`] for the fields of specifications, and
-//! [`label_class`] for labels. Whatever they do not name is refused. The API has such a list of routes.
+//! [`shoal_labels::ALL`] for labels. Whatever they do not name is refused. The API has such a list of routes.
 #![forbid(unsafe_code)]
 
 mod calls;
@@ -19,7 +19,6 @@ mod tokens;
 
 pub use fields::FIELDS;
 pub use grants::{application_path, grants, may_lead_to};
-pub use labels::{LabelClass, label_class};
 pub use scope::{STACK_LABEL, Scope};
 pub use tokens::{
     TokenError, are_tokens_used, authenticate, change_tokens, check_token, forget_removed_tokens,

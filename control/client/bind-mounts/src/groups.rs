@@ -9,7 +9,7 @@ use crate::{
     survey::Nodes,
 };
 use shoal_files::PathKind;
-use shoal_labels::{DISPOSABLE, FIRST_NODE, PLACEMENT_GROUP, PLACEMENT_HOME, is_true};
+use shoal_labels::{DISPOSABLE, FIRST_NODE, PLACEMENT_GROUP, PLACEMENT_HOME, is_on};
 use shoal_model::docker::{self, MountType};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -231,8 +231,7 @@ pub(crate) fn bound_directory(mount: &docker::Mount) -> Option<&str> {
 /// Whether a volume is labelled as disposable, or lives in memory.
 pub(crate) fn is_disposable(mount: &docker::Mount) -> bool {
     let Some(options) = &mount.volume_options else { return false };
-    let label = options.labels.as_ref().and_then(|labels| labels.get(DISPOSABLE));
     let kind =
         options.driver_config.as_ref().and_then(|driver| driver.options.as_ref()?.get("type"));
-    label.is_some_and(|value| is_true(value)) || kind.is_some_and(|kind| kind == "tmpfs")
+    is_on(&options.labels, DISPOSABLE) || kind.is_some_and(|kind| kind == "tmpfs")
 }

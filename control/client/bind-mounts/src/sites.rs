@@ -6,6 +6,7 @@ use crate::{
 };
 use shoal_files::PathKind;
 use shoal_labels::BIND_PATHS;
+use shoal_labels::Binds;
 use shoal_model::binds::{is_system_path, is_within};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -136,7 +137,7 @@ impl<'a> Facts<'a> {
         let is_kept = service.deployed_label(BIND_PATHS).is_some()
             || service
                 .deployed_label(shoal_labels::BINDS)
-                .is_some_and(|it| shoal_labels::word(it) == "keep");
+                .is_some_and(|it| Binds::parse(it) == Ok(Binds::Keep));
         if !is_kept {
             return None;
         }

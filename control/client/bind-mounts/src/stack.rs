@@ -6,7 +6,7 @@ use crate::{
 };
 use shoal_common::clean_path;
 use shoal_files::FileIdentity;
-use shoal_labels::{BINDS, STANDBY, word};
+use shoal_labels::{Binds, STANDBY, word};
 use shoal_model::{
     binds::{bind_source, mounts_of},
     docker,
@@ -246,7 +246,7 @@ impl Service {
     }
 
     pub(crate) fn has_opted_out(&self) -> bool {
-        self.labels.get(BINDS).is_some_and(|value| word(value) == "free")
+        Binds::Free.is_in(&self.labels)
     }
 
     /// Such a service has to be able to leave its node.

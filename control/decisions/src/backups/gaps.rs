@@ -6,11 +6,10 @@ use super::{
 };
 use crate::{
     diagnosis::{finding, list},
-    schedules::label,
     volumes::{conversion::suggested_name, owned_by_slot},
 };
 use shoal_common::clean_path;
-use shoal_labels::{BACKUP, BACKUP_EXCLUDE, DISPOSABLE, STANDBY};
+use shoal_labels::{BACKUP, BACKUP_EXCLUDE, DISPOSABLE};
 use shoal_model::{
     Fault, Finding, Node, Service, Severity, State, Task, TaskState,
     backups::{MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES, is_named, volume_and_service},
@@ -53,10 +52,10 @@ pub(super) fn holds_data(mount: &&Mount) -> bool {
         return !(path.ends_with(".sock") || is_interface && is_system_path(&path));
     }
     let options = mount.volume_options.as_ref();
-    let disposable = options.and_then(|it| it.labels.as_ref()?.get(DISPOSABLE));
+    let is_disposable = options.is_some_and(|it| shoal_labels::is_on(&it.labels, DISPOSABLE));
     let kind = options.and_then(|it| it.driver_config.as_ref()?.options.as_ref()?.get("type"));
     !matches!(mount.typ, Some(MountType::TMPFS | MountType::IMAGE))
-        && disposable.is_none_or(|value| !shoal_labels::is_true(value))
+        && !is_disposable
         && kind.is_none_or(|kind| kind != "tmpfs")
 }
 
@@ -205,9 +204,7 @@ fn without_data(state: &State, service: &Service, all: &[Series]) -> Option<Find
 
 /// A warning for each service that would lose some of its data in a takeover.
 pub(super) fn of_standbys(state: &State) -> impl Iterator<Item = Finding> {
-    let has_standby = |service: &&Service| {
-        label(&service.spec, STANDBY).is_some_and(|value| !value.eq_ignore_ascii_case("none"))
-    };
+    let has_standby = |service: &&Service| crate::protection::Kind::Standby.is_on(&service.spec);
     state.services.values().filter(has_standby).filter_map(|service| {
         let left_out = not_copied(state, service);
         report(

@@ -132,6 +132,22 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_label_replaces_tasks_only_if_its_row_says_so() {
+        use shoal_labels::{ALL, PUBLISH_ADDRESSES, Place, Replaces};
+        let plain = spec(serde_json::json!({
+            "TaskTemplate": {"ContainerSpec": {"Image": "i"}},
+            "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 80, "PublishMode": "host"}]}
+        }));
+        for row in ALL.iter().filter(|row| row.places.contains(&Place::Service)) {
+            let value = if row.name == PUBLISH_ADDRESSES { "80=127.0.0.1" } else { "1" };
+            let labels = Some([(row.name.to_owned(), value.to_owned())].into());
+            let labelled = docker::ServiceSpec { labels, ..plain.clone() };
+            let is_live = revision(&plain, &labelled) == Revision::None;
+            assert_eq!(is_live, row.replaces_tasks() == Replaces::Never, "{}", row.name);
+        }
+    }
+
     /// Docker's client sorts them in every update.
     #[test]
     fn mounts_in_another_order_are_no_change() {

@@ -7,12 +7,12 @@ use super::{
     services,
 };
 use crate::{liveness::serves, scheduler::candidates, serving::Serving, volumes::Volumes};
-use shoal_labels::{ALLOW_FROM, ALLOW_TO, CANARY_WEIGHT, WATCH};
+use shoal_labels::{ALLOW_FROM, ALLOW_TO, CANARY_WEIGHT, WATCH, Watch};
 use shoal_model::{
     ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, PUBLISH_ADDRESSES_LABEL,
-    PortAddresses, Service, ServiceExplanation, ServiceOptions, ServiceTaskCounts, State, Task,
-    TaskState, TaskStatus, TaskTimes, Timestamp, UpdateStatus, cluster_attachments,
-    host_mode_ports, requested_ports,
+    PortAddresses, Service, ServiceExplanation, ServiceTaskCounts, State, Task, TaskState,
+    TaskStatus, TaskTimes, Timestamp, UpdateStatus, cluster_attachments, host_mode_ports,
+    requested_ports,
 };
 use std::{cell::Cell, sync::Arc};
 
@@ -66,7 +66,7 @@ pub fn explain_service(
             .map(|task| explained(state, task, why_waiting(state, task, now)))
             .collect(),
         unused: unused.take(ServiceExplanation::MAX_ENTRIES).collect(),
-        access: access(service, &unenforced),
+        access: access(state, service, &unenforced),
         frontends: crate::traffic::summary(state, service),
         next_run: service.schedule().map(|status| status.next),
         update: service
@@ -154,8 +154,8 @@ fn why_unused(
 }
 
 /// Labels that decide who may connect, or how many do.
-fn access(service: &Service, unenforced: &[Unenforced]) -> Vec<String> {
-    let options = ServiceOptions::of(&service.spec);
+fn access(state: &State, service: &Service, unenforced: &[Unenforced]) -> Vec<String> {
+    let options = &state.service_config(&service.id).traffic;
     let mut access = Vec::new();
     let promise = |label: &str, value: &str, promise: String| {
         if unenforced.iter().any(|rule| rule.label == label) {
@@ -173,17 +173,16 @@ fn access(service: &Service, unenforced: &[Unenforced]) -> Vec<String> {
         access.push(promise(ALLOW_FROM, &allowed, text));
     }
     if shoal_model::has_egress_policy(&service.spec) {
-        let watch = service.spec.labels.as_ref().and_then(|labels| labels.get(WATCH));
-        access.push(match watch.filter(|value| shoal_labels::word(value) != "false") {
-            Some(_) if options.watches_callers => {
+        access.push(match Watch::read(&service.spec.labels) {
+            Ok(Some(Watch::All)) => {
                 format!(
                     "the service is watched, so none of its connections is refused (label {WATCH})"
                 )
             }
-            Some(_) => {
+            Ok(Some(Watch::Egress)) => {
                 format!("the service is watched, and reaches everything outside (label {WATCH})")
             }
-            None => format!("outside the cluster it reaches only what label {ALLOW_TO} lists"),
+            _ => format!("outside the cluster it reaches only what label {ALLOW_TO} lists"),
         });
     }
     for (label, clients) in options.clients.labels() {

@@ -1,7 +1,7 @@
 //! Stored labels that have no effect.
 use super::{finding, list};
 use crate::traffic::ignored_labels;
-use shoal_labels::{ALLOW_FROM, ALLOW_TO, Labels, Place, Problem, WATCH, Weight, check, word};
+use shoal_labels::{ALLOW_FROM, ALLOW_TO, Labels, Place, Problem, WATCH, Watch, Weight, check};
 use shoal_model::{
     Fault, Finding, Node, Service, Severity, State, TaskState, borrowed_labels, label_problems,
 };
@@ -41,10 +41,10 @@ pub(super) fn findings(state: &State) -> Vec<Finding> {
 /// A list that a watch keeps out of force, which is easily forgotten.
 fn suspended(service: &Service) -> Option<Finding> {
     let labels = service.spec.labels.as_ref()?;
-    let lists = match word(labels.get(WATCH)?).as_str() {
-        "true" => &[ALLOW_FROM, ALLOW_TO][..],
-        "egress" => &[ALLOW_TO],
-        _ => return None,
+    let lists = match Watch::read(labels).ok()?? {
+        Watch::All => &[ALLOW_FROM, ALLOW_TO][..],
+        Watch::Egress => &[ALLOW_TO],
+        Watch::Off => return None,
     };
     let lists = Vec::from_iter(lists.iter().copied().filter(|list| labels.contains_key(*list)));
     let what = format!("while the service is watched, {} blocks nothing", list(&lists));

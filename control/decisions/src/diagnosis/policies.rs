@@ -3,8 +3,8 @@ use super::finding;
 use crate::policy_gaps::{PolicyGap, access_labels, gaps};
 use shoal_labels::ALLOW_FROM;
 use shoal_model::{
-    Fault, Finding, Service, ServiceOptions, Severity, State, Task, TaskState, attachments,
-    host_mode_ports, some_of,
+    Fault, Finding, Service, Severity, State, Task, TaskState, attachments, host_mode_ports,
+    some_of,
 };
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ fn running<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &
 
 /// The nodes whose version leaves a task of the service open.
 fn earlier_nodes(state: &State, service: &Service) -> Option<String> {
-    let options = ServiceOptions::of(&service.spec);
+    let options = &state.service_config(&service.id).traffic;
     options.allow_from.as_ref()?;
     let has_closed_ports = !options.admits_outside() && !host_mode_ports(&service.spec).is_empty();
     let tasks = running(state, service).filter(|task| has_closed_ports || task.networks.is_empty());

@@ -13,8 +13,8 @@ use crate::{
 };
 use shoal_model::{
     Availability, FailureCause, Fault, Finding, Load, Mode, Node, NodeNetwork, NodeState, Service,
-    ServiceOptions, ServiceTaskCounts, Severity, SharedNetwork, State, Task, TaskState, TaskStatus,
-    Timestamp, attachments, docker, uses_routing_mesh,
+    ServiceTaskCounts, Severity, SharedNetwork, State, Task, TaskState, TaskStatus, Timestamp,
+    attachments, docker, uses_routing_mesh,
 };
 use slots::Slots;
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
@@ -69,7 +69,8 @@ pub(super) fn findings(
 fn shares_network_of_sleeper(state: &State, service: &Service) -> bool {
     let shared = SharedNetwork::of_service(&service.spec);
     shared.and_then(|shared| state.service_named(shared.owner)).is_some_and(|owner| {
-        owner.mode() == Mode::Replicated { replicas: 0 } && ServiceOptions::of(&owner.spec).wakes
+        owner.mode() == Mode::Replicated { replicas: 0 }
+            && state.service_config(&owner.id).traffic.wakes
     })
 }
 

@@ -1,5 +1,6 @@
 use super::*;
 use crate::{assignment, testing::World};
+use shoal_labels::FAILOVER as FAILOVER_LABEL;
 use shoal_model::{Object, Task};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -117,18 +118,12 @@ fn tasks_stay_for_three_periods_of_the_specification() {
     for (period, clocks) in [(5, [1, 3, 15]), (10, [2, 6, 30]), (60, [12, 36, 180])] {
         world.set_cluster(|cluster| {
             let heartbeat_period = Some(period * 1_000_000_000);
-            cluster.spec.dispatcher = Some(docker::SwarmSpecDispatcher { heartbeat_period });
+            cluster.spec.dispatcher =
+                Some(shoal_model::docker::SwarmSpecDispatcher { heartbeat_period });
         });
         let Clocks { heartbeat, down, lost } = Clocks::of(&world.state);
         assert_eq!([heartbeat, down, lost].map(|time| time.as_secs()), clocks);
     }
     silent(&mut world, 179, None);
     assert_eq!(kept(&world).len(), 3);
-}
-
-#[test]
-fn an_unknown_kind_of_failover_is_refused_by_name() {
-    let labels = Some([(FAILOVER_LABEL.to_owned(), "3s".to_owned())].into());
-    let refusal = check_failover(&docker::ServiceSpec { labels, ..Default::default() });
-    assert!(refusal.unwrap_err().starts_with("label shoal.failover: \"3s\""));
 }

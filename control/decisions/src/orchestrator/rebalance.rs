@@ -12,14 +12,15 @@ use super::{
 };
 use crate::{filters, generic::Generic, serving::Serving, spec::host_ports, volumes::is_tied};
 pub use shoal_labels::REBALANCE as REBALANCE_LABEL;
+use shoal_labels::Rebalance;
 use shoal_model::{
-    Load, MadeBy, Mode, Node, Service, ServiceOptions, State, Task, TaskState, UpdateStatus,
+    Load, MadeBy, Mode, Node, Service, State, Task, TaskState, UpdateStatus,
     bugs::{self, Bug},
     docker,
 };
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
@@ -38,7 +39,7 @@ const MIN_DIFFERENCE: usize = 2;
 /// Removes a single request for rebalancing from a specification. Returns whether there was one.
 pub fn take_rebalance_once(spec: &mut docker::ServiceSpec) -> bool {
     let Some(labels) = &mut spec.labels else { return false };
-    let once = labels.get(REBALANCE_LABEL).is_some_and(|value| shoal_labels::word(value) == "once");
+    let once = Rebalance::Once.is_in(labels);
     if once {
         labels.remove(REBALANCE_LABEL);
     }
@@ -57,8 +58,9 @@ fn is_failed_move(task: &Task) -> bool {
 
 /// Whether rebalancing is requested for the service or for the whole cluster.
 pub(super) fn is_wanted(state: &State, service: &Service) -> bool {
-    let everywhere = state.cluster.as_ref().is_some_and(|c| is_on(c.spec.labels.as_ref()));
-    everywhere || service.rebalance || is_on(service.spec.labels.as_ref())
+    let everywhere =
+        state.cluster.as_ref().is_some_and(|c| Rebalance::Always.is_in(&c.spec.labels));
+    everywhere || service.rebalance || Rebalance::Always.is_in(&service.spec.labels)
 }
 
 /// Moves one task of each service, as far as the cluster's limit allows.
@@ -71,10 +73,6 @@ pub(super) fn rebalance(plan: &mut Plan<'_>, wanted: &BTreeSet<String>) {
         let moved = room > 0 && plan.is_settled(&service.id) && move_one_task(plan, service);
         room -= usize::from(moved);
     }
-}
-
-fn is_on(labels: Option<&HashMap<String, String>>) -> bool {
-    labels.and_then(|l| l.get(REBALANCE_LABEL)).is_some_and(|value| shoal_labels::is_true(value))
 }
 
 fn is_under_way(task: &Task) -> bool {
@@ -201,7 +199,9 @@ fn next_move<'a>(
     let state = plan.state;
     let task =
         from.tasks.iter().copied().min_by_key(|t| (Serving::of(state, t), Reverse(t.slot)))?;
-    if Serving::of(state, task) == Serving::Ready && ServiceOptions::of(&service.spec).is_single() {
+    if Serving::of(state, task) == Serving::Ready
+        && state.service_config(&service.id).traffic.is_single()
+    {
         tracing::debug!(task = task.id, "rebalancing leaves a primary where it is");
         return None;
     }

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 pub fn ignored_labels(state: &State, spec: &ServiceSpec) -> Vec<Problem> {
     let Some(labels) = &spec.labels else { return Vec::new() };
     let mut problems = Vec::new();
-    let is_verified = labels.get(VERIFY).is_some_and(|value| shoal_labels::is_true(value));
+    let is_verified = shoal_labels::is_on(labels, VERIFY);
     if let Some(shared) = SharedNetwork::of_service(spec).filter(|_| is_verified) {
         let what = format!("verifies nothing, because all traffic counts for {}", shared.owner);
         problems.push(problem(Weight::Mistake, VERIFY, &what, "use a health check instead"));
@@ -97,11 +97,11 @@ fn listed_sharers(state: &State, options: &ServiceOptions) -> Vec<Problem> {
 fn canary(state: &State, spec: &ServiceSpec, options: &ServiceOptions) -> Option<Problem> {
     let main = named(state, options, &options.canary.as_ref()?.of)?;
     let name = main.name();
-    let theirs = ServiceOptions::of(&main.spec);
+    let theirs = &state.service_config(&main.id).traffic;
     let kinds = frontend_kinds(&main.spec);
     let shares = TRAFFIC_LABELS.iter().find(|label| label.name == CANARY_OF)?;
     let has_other_clients = !options.clients.is_open() && options.clients != theirs.clients;
-    let (what, remedy) = if is_single(state, &theirs) {
+    let (what, remedy) = if is_single(state, theirs) {
         (format!("has no effect, because {name} has {CHECK_SINGLE}"), "remove one of the labels")
     } else if !kinds.is_empty() && kinds.iter().all(|kind| shares.effect(*kind) != Effect::Applies)
     {
@@ -111,7 +111,7 @@ fn canary(state: &State, spec: &ServiceSpec, options: &ServiceOptions) -> Option
     } else if kinds.contains(&FrontendKind::PublishedPort) && has_other_clients {
         let what = format!("has no effect at the ports of {name}, which admit other clients");
         (what, "give both services the same lists of clients")
-    } else if admits_fewer_callers(options, &theirs) {
+    } else if admits_fewer_callers(options, theirs) {
         let what = format!("drops its share of UDP from callers that only {name} admits");
         (what, "give both services the same policy")
     } else {
@@ -123,7 +123,7 @@ fn canary(state: &State, spec: &ServiceSpec, options: &ServiceOptions) -> Option
 /// In a group, the strictest member decides.
 fn is_single(state: &State, options: &ServiceOptions) -> bool {
     let Some(group) = options.group() else { return options.is_single() };
-    state.services.values().map(|service| ServiceOptions::of(&service.spec)).any(|member| {
+    state.services.keys().map(|id| &state.service_config(id).traffic).any(|member| {
         member.is_single() && member.group() == Some(group) && member.stack == options.stack
     })
 }

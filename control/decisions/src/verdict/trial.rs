@@ -9,9 +9,7 @@ use crate::{
     orchestrator::monitor,
     serving::{Serving, is_backend},
 };
-use shoal_model::{
-    OutgoingCalls, Service, ServiceOptions, State, Task, TaskState, Timestamp, Tolerance,
-};
+use shoal_model::{OutgoingCalls, Service, State, Task, TaskState, Timestamp, Tolerance};
 use shoal_routes::Tally;
 use std::{collections::BTreeMap, mem};
 
@@ -145,11 +143,8 @@ fn has_withdrawn_task(state: &State, service: &Service) -> bool {
     let others = state.tasks_of_service(&service.id).filter(|task| !service.awaits_verdict(task));
     // If all other tasks fail too, the cause is one that they share, such as a database.
     let is_shared = others.map(|task| Serving::of(state, task)).max() == Some(Serving::Withdrawn);
-    step.any(is_worse)
-        && !is_shared
-        && ServiceOptions::of(&service.spec)
-            .checks
-            .is_some_and(|own| !own.expects_withdrawn_tasks())
+    let checks = state.service_config(&service.id).traffic.checks.as_ref();
+    step.any(is_worse) && !is_shared && checks.is_some_and(|own| !own.expects_withdrawn_tasks())
 }
 
 impl Trial {
@@ -209,12 +204,13 @@ impl Trial {
     /// Counts the calls of a new task.
     pub(super) fn add_calls(
         &mut self,
+        state: &State,
         service: &Service,
         task: &Task,
         calls: &[&OutgoingCalls],
         now: Timestamp,
     ) {
-        let tolerance = Tolerance::of(&service.spec).ok().flatten().unwrap_or_default();
+        let tolerance = state.service_config(&service.id).tolerance.unwrap_or_default();
         for calls in calls {
             self.calls.add(task, calls, tolerance.errors, now);
         }
@@ -231,7 +227,7 @@ impl Trial {
         call_log: &CallLog,
         now: Timestamp,
     ) -> Outcome {
-        let tolerance = Tolerance::of(&service.spec).ok().flatten().unwrap_or_default();
+        let tolerance = state.service_config(&service.id).tolerance.unwrap_or_default();
         if let Some(stored) = service.verification().filter(|v| v.through != self.through) {
             self.begin_step(stored.through);
         }

@@ -3,7 +3,7 @@
 use super::{anonymous, claims};
 use crate::schedules::label;
 use shoal_common::clean_path;
-use shoal_labels::{BIND_PATHS, BINDS, word};
+use shoal_labels::{BIND_PATHS, BINDS, Binds};
 use shoal_model::{
     Node, Service, State, Task,
     binds::{bind_source, is_system_path, mounts_of, overlap},
@@ -23,7 +23,7 @@ pub(super) struct FormerClaim<'a> {
 
 /// The paths that the tasks of this template stay with.
 pub(crate) fn kept(service: &Service, template: &docker::TaskSpec) -> Vec<KeptPath> {
-    let is_asked = label(&service.spec, BINDS).is_some_and(|value| word(value) == "keep");
+    let is_asked = Binds::Keep.is_in(&service.spec.labels);
     let paths: Vec<String> = match label(&service.spec, BIND_PATHS) {
         Some(list) => serde_json::from_str(list).unwrap_or_default(),
         None if is_asked && service.is_single() => written(template).collect(),

@@ -44,10 +44,9 @@ fn driver(mount: &docker::Mount) -> Option<&docker::MountVolumeOptionsDriverConf
 }
 
 fn is_exempt(mount: &docker::Mount) -> bool {
-    let labels = mount.volume_options.as_ref().and_then(|options| options.labels.as_ref());
-    let label = labels.and_then(|labels| labels.get(DISPOSABLE_LABEL));
+    let options = mount.volume_options.as_ref();
     let kind = driver(mount).and_then(|driver| driver.options.as_ref()?.get("type"));
-    label.is_some_and(|value| shoal_labels::is_true(value))
+    options.is_some_and(|options| shoal_labels::is_on(&options.labels, DISPOSABLE_LABEL))
         || kind.is_some_and(|kind| ["nfs", "nfs4", "cifs", "smb3", "tmpfs"].contains(&&**kind))
 }
 

@@ -3,20 +3,18 @@ use crate::{OptionError, options::dns_label};
 use serde::{Deserialize, Serialize};
 use shoal_labels::{
     CHECK, CHECK_CLOSE, CHECK_INTERVAL, CHECK_SINGLE, CHECK_TIMEOUT, GROUP, SECOND_CHECK,
-    SECOND_NAME,
+    SECOND_NAME, parse_flag, parse_time,
 };
-use std::{ops::RangeInclusive, time::Duration};
+use std::time::Duration;
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 /// One failure withdraws a task, so a busy one gets more time than an interval.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
-const TIMES: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(60);
 /// Every node on the service's networks gets the label.
 const MAX_PROBE_BYTES: usize = 1_024;
 const MAX_CLOSED_PORTS: usize = 32;
 
 const PROBE_FORMS: &str = "http:PORT/PATH, tcp:PORT or cmd:COMMAND, in at most 1024 bytes";
-const TIME_FORMS: &str = "a time from 100ms to 1m";
 const PORT_FORMS: &str = "up to 32 ports separated by commas";
 const NAME_FORMS: &str = "a name of up to 63 letters, digits, dashes and underscores";
 
@@ -97,12 +95,14 @@ impl Checks {
         let Some(probe) = read(label, CHECK, PROBE_FORMS, Probe::parse)? else { return Ok(None) };
         let second_name = read(label, SECOND_NAME, NAME_FORMS, dns_label)?.map(str::to_owned);
         let second_probe = read(label, SECOND_CHECK, PROBE_FORMS, Probe::parse)?;
+        let time = |name| label(name).map(|value| parse_time(name, value)).transpose();
+        let is_single = label(CHECK_SINGLE).map(|value| parse_flag(CHECK_SINGLE, value));
         Ok(Some(Checks {
             probe,
-            interval: read(label, CHECK_INTERVAL, TIME_FORMS, time)?.unwrap_or(DEFAULT_INTERVAL),
-            timeout: read(label, CHECK_TIMEOUT, TIME_FORMS, time)?.unwrap_or(DEFAULT_TIMEOUT),
+            interval: time(CHECK_INTERVAL)?.unwrap_or(DEFAULT_INTERVAL),
+            timeout: time(CHECK_TIMEOUT)?.unwrap_or(DEFAULT_TIMEOUT),
             close: read(label, CHECK_CLOSE, PORT_FORMS, ports)?.unwrap_or_default(),
-            is_single: read(label, CHECK_SINGLE, "true or false", flag)?.unwrap_or(false),
+            is_single: is_single.transpose()?.unwrap_or(false),
             group: read(label, GROUP, NAME_FORMS, dns_label)?.map(str::to_ascii_lowercase),
             second: second_name.zip(second_probe).map(|(name, probe)| SecondName { name, probe }),
         }))
@@ -159,15 +159,6 @@ fn ports(text: &str) -> Option<Vec<u16>> {
     let entries = text.split(',').filter(|entry| !entry.trim().is_empty());
     let ports: Vec<u16> = entries.map(port).collect::<Option<_>>()?;
     (1..=MAX_CLOSED_PORTS).contains(&ports.len()).then_some(ports)
-}
-
-fn flag(text: &str) -> Option<bool> {
-    shoal_labels::word(text).parse().ok()
-}
-
-fn time(text: &str) -> Option<Duration> {
-    let time = shoal_common::durations::read(text).ok()?;
-    TIMES.contains(&time).then_some(time)
 }
 
 #[cfg(test)]

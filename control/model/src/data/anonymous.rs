@@ -3,7 +3,7 @@ use super::{DataId, NodeId};
 use crate::{RecordError, RecordKind, Service, State, TaskState};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, word};
+use shoal_labels::{ANONYMOUS_OF, Anonymous};
 use std::{collections::BTreeMap, fmt, path::Path};
 
 const PREFIX: &str = "anonymous.";
@@ -58,8 +58,7 @@ impl AnonymousOwner {
 
     /// The same, but `None` if each of the service's tasks starts with new anonymous volumes.
     pub fn kept_by(service: &Service) -> Option<AnonymousOwner> {
-        let value = service.spec.labels.as_ref()?.get(ANONYMOUS)?;
-        (word(value) == "keep").then(|| AnonymousOwner::of(service))
+        Anonymous::Keep.is_in(&service.spec.labels).then(|| AnonymousOwner::of(service))
     }
 
     /// `None` for other kinds of data.

@@ -9,6 +9,7 @@ use crate::{
     index::Index,
     journal::Journal,
     objects::{Cluster, Network, Node},
+    service_config::ServiceConfigs,
     shared::{Services, Tasks},
     templates::shared_tasks,
     time::Timestamp,
@@ -48,6 +49,7 @@ impl State {
             latest: self.latest,
             index: Index::default(),
             claims: Claims::default(),
+            service_configs: ServiceConfigs::default(),
             capacity_version: VersionMark::default(),
             nodes_version: VersionMark::default(),
             journal: Journal::default(),
@@ -86,6 +88,8 @@ impl From<Stored> for State {
         let Stored { version, cluster, nodes, networks, services, tasks, .. } = stored;
         let Stored { secrets, configs, removed_networks, failures, bans, latest, .. } = stored;
         let mut index = Index::default();
+        let mut service_configs = ServiceConfigs::default();
+        services.values().for_each(|service| service_configs.update(None, service));
         let mut claims = Claims::default();
         nodes.values().for_each(|node| claims.update_node(None, Some(node)));
         networks.values().for_each(|network| claims.update_network(None, Some(network)));
@@ -115,6 +119,7 @@ impl From<Stored> for State {
             latest,
             index,
             claims,
+            service_configs,
             capacity_version,
             nodes_version: capacity_version,
             journal: Journal::default(),

@@ -28,7 +28,6 @@ use pace::Pace;
 use shoal_model::{
     AssignedTask, FailureCause, MadeBy, START_TIMEOUT_LABEL,
     checks::{CheckKind, CheckResult, Checks, Probe, Readiness},
-    start_timeout,
 };
 use std::{convert::Infallible, future::pending, time::Duration};
 use tokio::{
@@ -87,8 +86,7 @@ impl CheckedTask<'_> {
             MadeBy::Rebalance | MadeBy::Update => (UPDATE_PATIENCE, false),
             MadeBy::Scale | MadeBy::Restart => return Ok(()),
         };
-        let label = self.assigned.service_labels.get(START_TIMEOUT_LABEL);
-        let limit = label.and_then(|time| start_timeout(time).ok()).unwrap_or(patience);
+        let limit = self.assigned.start_timeout().unwrap_or(patience);
         let mut results = self.context.plane.own_check_results();
         let passed = results.wait_for(|all| {
             all.results

@@ -45,9 +45,8 @@ pub(crate) fn describe_volumes(volumes: &Volumes, description: &mut NodeDescript
     let (mut names, mut disposable) = (Vec::new(), Vec::new());
     let marks = held.iter().map(|volume| reported(volume.mark)).collect();
     for volume in held {
-        let label = volume.labels.get(DISPOSABLE_LABEL);
         let shared = mounts.as_ref().zip(volume.directory.as_deref());
-        let is_disposable = label.is_some_and(|value| shoal_labels::is_true(value))
+        let is_disposable = shoal_labels::is_on(&volume.labels, DISPOSABLE_LABEL)
             || shared.is_some_and(|(mounts, directory)| mounts.is_shared(directory));
         if is_disposable && let Some(left) = room.checked_sub(volume.name.len()) {
             room = left;

@@ -1,8 +1,7 @@
 //! Metrics of the cluster, on a manager.
 use super::Families;
 use prometheus::Registry;
-use shoal_common::durations;
-use shoal_labels::{STANDBY, word};
+use shoal_labels::{STANDBY, parse_time};
 use shoal_manager::Manager;
 use shoal_model::{
     ServiceTaskCounts, State, TaskState,
@@ -92,7 +91,7 @@ pub(super) fn standbys(
             let labels = [volume.as_str(), pair.standby.as_str(), service];
             ready.with_label_values(&labels).set(pair.age.is_some().into());
             if let Some(protection) = protection
-                && let Ok(interval) = durations::read(&word(&protection.labels[STANDBY]))
+                && let Ok(interval) = parse_time(STANDBY, &protection.labels[STANDBY])
             {
                 intervals.with_label_values(&labels).set(interval.as_secs().try_into()?);
             }

@@ -8,7 +8,7 @@ use serde::{
     forward_to_deserialize_any,
 };
 use shoal_model::docker;
-use shoal_roles::{FIELDS, label_class};
+use shoal_roles::FIELDS;
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -107,10 +107,4 @@ fn each_field_of_an_exec_is_allowed_or_refused() {
         "AttachStdin AttachStdout AttachStderr ConsoleSize DetachKeys Tty Env Cmd User WorkingDir";
     let known = allowed.split(' ').chain(["Privileged"]).collect();
     assert_eq!(objects.into_inner(), [("Exec".to_owned(), known)].into());
-}
-
-#[test]
-fn each_label_has_a_class() {
-    let names = shoal_labels::ALL.iter().map(|label| label.name);
-    assert_eq!(Vec::from_iter(names.filter(|name| label_class(name).is_none())), [""; 0]);
 }

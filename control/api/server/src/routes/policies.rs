@@ -14,8 +14,7 @@ use serde_json::json;
 use shoal_common::spawn_blocking;
 use shoal_labels::{WATCH, asks_for_route};
 use shoal_model::{
-    MAX_ALLOWED_SERVICES, Service, ServiceOptions, host_mode_ports, option_labels, own_resolvers,
-    publishes_ports,
+    MAX_ALLOWED_SERVICES, Service, ServiceOptions, host_mode_ports, own_resolvers, publishes_ports,
 };
 use shoal_network::kernel_id;
 use shoal_policy::{Observation, Policy, SeenCaller, Subject, suggest};
@@ -75,7 +74,7 @@ fn subject(service: &Service) -> Result<Subject, ApiError> {
         )));
     }
     let labels = || spec.labels.iter().flatten();
-    let options = ServiceOptions::from_accepted_labels(&option_labels(labels()));
+    let options = ServiceOptions::of(spec);
     // These get a share of what another service's ports receive.
     let serves_others = options.canary.is_some() || options.group().is_some();
     Ok(Subject {

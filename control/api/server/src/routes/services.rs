@@ -37,7 +37,7 @@ use shoal_model::{
     replicas_of, scaling_warnings,
 };
 use shoal_policy::Policy;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 const FILTERS: [&str; 5] = ["id", "name", "label", "mode", "runtime"];
 
@@ -188,13 +188,10 @@ fn about_other_services(
         let named = |name: &str| Some(&state.service_named(name)?.spec);
         let stack = shoal_model::stack_in(spec.labels.as_ref());
         let is_group = |name: &str| {
-            let specs = state.services.values().map(|service| &service.spec);
-            let mut own =
-                specs.filter(|other| shoal_model::stack_in(other.labels.as_ref()) == stack);
-            own.any(|other| {
-                ServiceOptions::of(other)
-                    .group()
-                    .is_some_and(|group| group.eq_ignore_ascii_case(name))
+            let mut all = state.services.keys().map(|id| &state.service_config(id).traffic);
+            all.any(|other| {
+                other.stack.as_deref() == stack
+                    && other.group().is_some_and(|group| group.eq_ignore_ascii_case(name))
             })
         };
         let mut warnings = reference_warnings(spec, &pending, named, is_group);
@@ -237,10 +234,7 @@ fn reference_warnings<'a>(
         && let Some(main) = find(&canary.of)
     {
         warnings.extend(small_canary(spec, &named));
-        let mut labels = main.labels.iter().flat_map(HashMap::keys);
-        let is_proxied =
-            labels.any(|label| label == HTTP_PORTS_LABEL || shoal_labels::asks_for_route(label));
-        if canary.header.is_some() && !is_proxied {
+        if canary.header.is_some() && !shoal_model::is_proxied(main) {
             warnings.push(format!(
                 "label {CANARY_HEADER} has no effect until service {} has a route or the label \
                  {HTTP_PORTS_LABEL}",

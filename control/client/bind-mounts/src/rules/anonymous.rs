@@ -7,7 +7,7 @@ use crate::{
     past::{Former, software},
     stack::target_of,
 };
-use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, word};
+use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, Anonymous};
 use shoal_model::{
     data::{DataId, anonymous_name},
     docker::{self, MountType},
@@ -109,7 +109,8 @@ impl<'a> Guard<'a> {
     fn keeps(&self, service: &Service) -> bool {
         let planned =
             self.plan.services.get(&service.name).and_then(|change| change.labels.get(ANONYMOUS));
-        planned.or(service.labels.get(ANONYMOUS)).is_some_and(|value| word(value) == "keep")
+        let value = planned.or(service.labels.get(ANONYMOUS));
+        value.is_some_and(|value| Anonymous::parse(value) == Ok(Anonymous::Keep))
     }
 
     fn has_data(&self, owner: &Owner) -> bool {

@@ -96,7 +96,7 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
         }
         let undone = change == Change::Update && state.starts_with("rollback");
         let label = at(&service, &format!("/Spec/Labels/{}", shoal_model::VERIFY_LABEL));
-        let is_verified = label.trim().eq_ignore_ascii_case("true");
+        let is_verified = shoal_labels::parse_flag(shoal_model::VERIFY_LABEL, label) == Ok(true);
         // Its tasks may all run long before their verdict.
         let is_on_probation = is_verified && state == "updating";
         match state {

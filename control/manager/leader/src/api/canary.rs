@@ -29,9 +29,9 @@ pub(crate) fn check_canary(
     }
     let others = state.services.values().filter(|service| Some(service.id.as_str()) != id);
     let others = others.filter_map(|service| {
-        let options = ServiceOptions::of(&service.spec);
+        let options = &state.service_config(&service.id).traffic;
         let canary = options.canary.as_ref()?;
-        (target(&options, &canary.of) == of).then(|| (service.name().to_owned(), canary.weight))
+        (target(options, &canary.of) == of).then(|| (service.name().to_owned(), canary.weight))
     });
     let others: Vec<(String, u8)> = others.collect();
     let names = || others.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");

@@ -6,7 +6,7 @@ use crate::error::invalid;
 use shoal_container_spec::check_service;
 use shoal_decisions::{Constraint, calls, check_references, requested_ports, uses_vip};
 use shoal_model::{
-    ControlError, INTERFACE_OPTIONS, NodeNetwork, ServiceOptions, State, attachments, docker,
+    ControlError, INTERFACE_OPTIONS, NodeNetwork, ServiceConfig, State, attachments, docker,
     protocol_number,
 };
 use std::collections::BTreeSet;
@@ -84,21 +84,12 @@ pub(crate) fn service(spec: &docker::ServiceSpec) -> Verdict {
     task(template, &expanded)?;
     mode(spec)?;
     endpoint(spec)?;
-    let options = ServiceOptions::parse(spec.labels.iter().flatten()).map_err(invalid)?;
+    let config = ServiceConfig::parse(spec).map_err(invalid)?;
     let labels = spec.labels.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
     shoal_routes::check_own_labels(labels).map_err(invalid)?;
-    requests::requests(spec, &options)?;
+    requests::requests(spec, &config.traffic)?;
     privileges::labels(template)?;
-    shoal_model::scrapes::MetricsEndpoint::of(spec).map_err(invalid)?;
     sharing::labels(spec, &expanded)?;
-    shoal_model::Scaling::parse(spec).map_err(invalid)?;
-    shoal_model::Tolerance::of(spec).map_err(invalid)?;
-    shoal_decisions::check_failover(spec).map_err(invalid)?;
-    if let Some(time) =
-        spec.labels.as_ref().and_then(|all| all.get(shoal_model::START_TIMEOUT_LABEL))
-    {
-        shoal_model::start_timeout(time).map_err(invalid)?;
-    }
     if let Some(update) = &spec.update_config {
         self::update(update)?;
     }

@@ -2,7 +2,7 @@
 use super::RunnerContext;
 use crate::failure::Failure;
 use shoal_containers::{ContainerInfo, ContainerSpec, Mount, add_image_volumes};
-use shoal_labels::{ANONYMOUS, word};
+use shoal_labels::Anonymous;
 use shoal_model::{
     AssignedTask,
     backups::{MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES},
@@ -16,7 +16,7 @@ impl RunnerContext {
         assigned: &AssignedTask,
         spec: &mut ContainerSpec,
     ) -> Result<(), Failure> {
-        if assigned.service_labels.get(ANONYMOUS).is_none_or(|value| word(value) != "keep") {
+        if !Anonymous::Keep.is_in(&assigned.service_labels) {
             return Ok(());
         }
         let image = self.images.find(&spec.image).await?;

@@ -171,5 +171,5 @@ fn is_worth_keeping(volumes: &Volumes, volume: &NamedVolume) -> bool {
 }
 
 fn is_disposable(labels: &BTreeMap<String, String>) -> bool {
-    labels.get(DISPOSABLE_LABEL).is_some_and(|value| shoal_labels::is_true(value))
+    shoal_labels::is_on(labels, DISPOSABLE_LABEL)
 }

@@ -8,7 +8,6 @@ use shoal_common::spawn_blocking;
 use shoal_links::{Listener, NetNs, listeners};
 use shoal_model::{
     AssignedTask, ContainerStatus, FailureCause, MAX_AWAITED_PORTS, START_TIMEOUT_LABEL, TaskState,
-    start_timeout,
 };
 use shoal_routes::{ServiceLabels, TaskPort, task_ports};
 use std::{
@@ -113,8 +112,7 @@ impl RunnerContext {
             ..ServiceLabels::default()
         };
         readiness.expectation = task.expectation.as_deref().cloned().unwrap_or_default();
-        readiness.timeout =
-            labels.get(START_TIMEOUT_LABEL).and_then(|time| start_timeout(time).ok());
+        readiness.timeout = assigned.start_timeout();
         let is_exempt = task.job_iteration.is_some() || readiness.timeout == Some(Duration::ZERO);
         readiness.ports = task_ports(&service, !self.plane.proxy_addresses().is_empty());
         readiness.ports.truncate(if is_exempt { 0 } else { MAX_AWAITED_PORTS });

@@ -64,8 +64,7 @@ async fn read(
 fn verified_tasks(assignment: Option<&NodeAssignment>) -> BTreeSet<String> {
     let tasks = assignment.into_iter().flat_map(|assignment| &assignment.tasks);
     let verified = tasks.filter(|assigned| {
-        let label = assigned.service_labels.get(VERIFY_LABEL);
-        assigned.task.is_wanted() && label.is_some_and(|value| shoal_labels::is_true(value))
+        assigned.task.is_wanted() && shoal_labels::is_on(&assigned.service_labels, VERIFY_LABEL)
     });
     verified.map(|assigned| assigned.task.id.clone()).collect()
 }

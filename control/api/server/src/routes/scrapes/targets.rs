@@ -1,6 +1,6 @@
 //! The cluster's targets, in the format of Prometheus's `http_sd_configs`. Pure.
 use serde::Serialize;
-use shoal_model::{Node, Service, State, TaskState, scrapes::MetricsEndpoint};
+use shoal_model::{Node, Service, State, TaskState};
 use shoal_roles::{STACK_LABEL, Scope};
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(super) fn list<'a>(
     address: &'a str,
 ) -> Vec<Group<'a>> {
     let services = state.services.values().filter(|service| {
-        matches!(MetricsEndpoint::of(&service.spec), Ok(Some(_)))
+        state.service_config(&service.id).metrics.is_some()
             && scope.is_none_or(|scope| scope.has_service(service))
     });
     let mut all = of_nodes(state);

@@ -4,7 +4,7 @@ use crate::error::invalid;
 use shoal_common::durations;
 use shoal_decisions::network_of;
 use shoal_labels::{
-    CANARY_OF, CHECK, GROUP, HTTP_PORTS, PREFER, SCALE_MIN, SECOND_NAME, TRANSPORT, Type, WAIT,
+    CANARY_OF, CHECK, GROUP, HTTP_PORTS, PREFER, SCALE_MIN, SECOND_NAME, TRANSPORT, WAIT,
 };
 use shoal_model::{
     NodeNetwork, ServiceOptions, State, Transport, attachments, checks::MAX_MEMBERS, docker,
@@ -40,11 +40,12 @@ pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceS
 /// has another one.
 fn readable_times(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -> Verdict {
     let present = id.and_then(|id| state.services.get(id));
-    let times = shoal_labels::ALL.iter().filter(|row| matches!(row.value, Type::Time(_)));
+    let times = shoal_labels::ALL.iter().filter(|row| row.value.is_time());
     // Earlier versions already accept a number of seconds for this one.
     for row in times.filter(|row| row.name != shoal_labels::HTTP_TIMEOUT) {
         let Some(value) = label(spec, row.name) else { continue };
-        let is_new_format = durations::read(value).is_ok() && durations::parse(value).is_err();
+        let is_new_format =
+            shoal_labels::parse_time(row.name, value).is_ok() && durations::parse(value).is_err();
         if !is_new_format || present.is_some_and(|old| label(&old.spec, row.name) == Some(value)) {
             continue;
         }
@@ -87,10 +88,9 @@ fn group(
         options.second_name().map(str::to_ascii_lowercase).as_deref() != options.group(),
         format_args!("labels {GROUP} and {SECOND_NAME} need different names"),
     )?;
-    let others = state.services.values().filter(|service| Some(service.id.as_str()) != id);
-    let grouped = others.filter(|service| label(&service.spec, GROUP).is_some());
-    let members = grouped
-        .map(|service| ServiceOptions::of(&service.spec))
+    let others = state.services.keys().filter(|other| Some(*other) != id);
+    let members = others
+        .map(|other| &state.service_config(other).traffic)
         .filter(|other| other.stack == options.stack && other.group() == options.group());
     check(
         members.count() < MAX_MEMBERS,

@@ -1,0 +1,89 @@
+//! Labels whose value is one of several words, each as an enum. The table lists the same words.
+use crate::{ANONYMOUS, BINDS, FAILOVER, InvalidValue, LabelMap, REBALANCE, WATCH, word};
+
+macro_rules! choices {
+    ($(
+        $(#[$doc:meta])*
+        $name:ident for $label:ident { $($(#[$variant_doc:meta])* $variant:ident = $word:literal,)* }
+    )*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum $name {
+            $($(#[$variant_doc])* $variant,)*
+        }
+
+        impl $name {
+            pub(crate) const WORDS: &[&str] = &[$($word),*];
+
+            /// Parses the label's value.
+            ///
+            /// # Errors
+            /// If it is none of the words.
+            pub fn parse(value: &str) -> Result<$name, InvalidValue> {
+                match word(value).as_str() {
+                    $($word => Ok($name::$variant),)*
+                    _ => Err(InvalidValue::new($label, value)),
+                }
+            }
+
+            /// Reads the label of an object that may not have it.
+            ///
+            /// # Errors
+            /// If its value is none of the words.
+            pub fn read(labels: &impl LabelMap) -> Result<Option<$name>, InvalidValue> {
+                labels.value($label).map($name::parse).transpose()
+            }
+
+            /// Whether the object has the label with this value.
+            pub fn is_in(self, labels: &impl LabelMap) -> bool {
+                $name::read(labels) == Ok(Some(self))
+            }
+        }
+    )*};
+}
+
+choices! {
+    /// Which connections are recorded instead of rejected.
+    Watch for WATCH {
+        /// Those from callers and those to the outside.
+        All = "true",
+        /// Those to the outside.
+        Egress = "egress",
+        /// None.
+        Off = "false",
+    }
+
+    /// How soon the tasks of a silent node are replaced.
+    Failover for FAILOVER {
+        /// As soon as the node is down.
+        Fast = "fast",
+        /// When it is lost.
+        Default = "default",
+    }
+
+    /// Whether running tasks move to emptier nodes.
+    Rebalance for REBALANCE {
+        /// Whenever they are spread unevenly.
+        Always = "true",
+        /// Until they are spread evenly.
+        Once = "once",
+        /// Never.
+        Off = "false",
+    }
+
+    /// Whether a single replica stays with its writable host paths.
+    Binds for BINDS {
+        /// It stays.
+        Keep = "keep",
+        /// It may run on any node.
+        Free = "free",
+    }
+
+    /// Which anonymous volumes a new task gets.
+    Anonymous for ANONYMOUS {
+        /// Those of its predecessor.
+        Keep = "keep",
+        /// Empty ones.
+        Renew = "renew",
+    }
+}
