@@ -14,6 +14,7 @@ mod jobs;
 mod orphans;
 mod paused;
 mod plan;
+mod primary;
 mod probation;
 mod reaper;
 mod rebalance;

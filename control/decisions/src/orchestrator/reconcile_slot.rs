@@ -9,6 +9,7 @@
 use super::{
     handover, paused,
     plan::{NewTask, Plan, SlotId},
+    primary,
     probation::is_unproven,
     restart, slots,
     updater::Settings,
@@ -70,8 +71,10 @@ pub(super) fn reconcile_slot<'a>(
             restart(plan, service, slot_id, task, slot);
         }
     } else if plan.is_lost(task) {
-        plan.retire(task, "its node is down, drained or removed");
-        restart(plan, service, slot_id, task, slot);
+        if !primary::waits_for_replicas(plan, service, task) {
+            plan.retire(task, "its node is down, drained or removed");
+            restart(plan, service, slot_id, task, slot);
+        }
     } else if let Some(reason) = handover::dead_end(plan, task) {
         plan.retire(task, reason);
         restart(plan, service, slot_id, task, slot);

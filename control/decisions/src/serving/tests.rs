@@ -73,6 +73,31 @@ fn an_update_replaces_the_primary_last() {
 }
 
 #[test]
+fn a_drain_stops_the_primary_when_the_replicas_run_elsewhere() {
+    for slots in ORDERS {
+        let mut world = database(slots);
+        world.set_node("n1", |node| node.availability = Availability::Drain);
+        world.settle();
+        assert_eq!(remaining(&world), [Ready], "{slots:?}");
+        world.run();
+        assert_eq!(remaining(&world), []);
+        assert_eq!(world.running("db").len(), 3);
+    }
+}
+
+#[test]
+fn a_drain_waits_at_most_a_minute_for_replicas_that_find_no_node() {
+    let mut world = database(ORDERS[0]);
+    world.set_node("n2", |node| node.availability = Availability::Pause);
+    world.set_node("n1", |node| node.availability = Availability::Drain);
+    world.run();
+    assert_eq!(remaining(&world), [Ready]);
+    world.pass(60_000);
+    world.run();
+    assert_eq!(remaining(&world), []);
+}
+
+#[test]
 fn rebalancing_moves_the_task_that_serves_least_and_tells_its_successor() {
     for slots in ORDERS {
         let mut world = database(slots);
