@@ -21,7 +21,7 @@ const OF_NODES = ['nodes', 'reservations', 'hosts', 'paths'];
 export const VIEWS = new Map(Object.entries({
   overview: { title: 'Overview', draw: overview, needs: ['status'] },
   services: { title: 'Services', draw: services, needs: ['services'], objects: (page) => [...page.services.values()] },
-  service: { tab: 'services', draw: service, needs: ['services', 'tasks', 'usage', 'calls'] },
+  service: { tab: 'services', draw: service, needs: ['services', 'tasks', 'usage', 'calls', 'explanation'] },
   stacks: { title: 'Stacks', draw: stacks, needs: ['services'] },
   stack: { tab: 'stacks', draw: stack, needs: ['services', 'history'] },
   revision: { tab: 'stacks', draw: revision, needs: ['revision', 'history'] },

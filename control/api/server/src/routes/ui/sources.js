@@ -44,6 +44,7 @@ const SOURCES = {
   history: { path: revisions },
   revision: { path: comparison, pause: LONG_PAUSE },
   usage: { path: (name) => `shoal/usage/${encodeURIComponent(name)}`, digest: (now, last) => ({ now, before: last?.now }) },
+  explanation: { path: (name) => `shoal/services/${encodeURIComponent(name)}/explanation`, pause: LONG_PAUSE },
   calls: { path: (name) => `shoal/requests?history=1&service=${encodeURIComponent(name)}`, isFleeting: true },
 };
 

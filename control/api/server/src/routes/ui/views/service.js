@@ -35,6 +35,7 @@ export function service(page) {
     logCard(page, tasks),
     pairTable(page, isIt),
     requestsByTask(page),
+    frontendCard(page),
     backendTable(one),
     facts(one),
   ];
@@ -101,6 +102,13 @@ function requestsByTask(page) {
     ['Node', ({ figures }) => figures.Node],
     ...figureColumns(page),
   ]));
+}
+
+// Each line is `KIND: PLAN`, as `shoal service explain` prints it.
+function frontendCard(page) {
+  const lines = page.data.explanation?.Frontends ?? [];
+  const rows = lines.map((line) => line.split(/: (.*)/)).map(([kind, plan]) => [html('dt', {}, kind), html('dd', {}, plan)]);
+  return rows.length > 0 && card('Frontends', html('dl', {}, rows));
 }
 
 function backendTable({ backends }) {
