@@ -12,9 +12,13 @@ use crate::{
 };
 use shoal_model::{
     CallCounts, CallReport, CallTarget, OutgoingCalls, Service, State, Task, TaskState,
+    checks::Readiness,
 };
 use shoal_routes::{OUTSIDE_CALLER, ServiceTraffic, Traffic};
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// Time between two reports of a host.
 const INTERVAL: Ns = SEC;
@@ -43,6 +47,8 @@ pub struct Load {
     pub common_errors: u64,
     /// What such a cause adds to every answer's time.
     pub common_delay: Duration,
+    /// New tasks in these slots fail a readiness check, as do those that fail all requests.
+    pub withdrawn_slots: BTreeSet<u64>,
 }
 
 /// How a task answers.
@@ -249,6 +255,20 @@ impl World {
         }
     }
 
+    /// The result of a running task's readiness check, if its service has one.
+    pub(crate) fn readiness(&self, task: &str) -> Option<Readiness> {
+        let loads = &self.requests.as_ref()?.loads;
+        let state = self.checks.state();
+        let task = state.tasks.get(task)?;
+        let service = state.services.get(&task.service_id)?;
+        let fails = loads.get(service.name()).is_some_and(|load| {
+            let is_broken = load.images.get(image(task)).is_some_and(|own| own.errors >= 1_000);
+            is_broken || load.withdrawn_slots.contains(&task.slot)
+        });
+        let result = if fails { Readiness::Withdrawn } else { Readiness::Ready };
+        state.service_config(&service.id).traffic.is_checked.then_some(result)
+    }
+
     /// The tasks of a service that get requests.
     fn serving<'a>(&self, state: &'a State, service: &Service) -> Vec<&'a Task> {
         let runs = |task: &Task| {
@@ -259,6 +279,7 @@ impl World {
             task.desired == TaskState::Running
                 && task.status.state == TaskState::Running
                 && runs(task)
+                && self.readiness(&task.id) != Some(Readiness::Withdrawn)
         };
         state.tasks_of_service(&service.id).filter(serves).collect()
     }

@@ -24,6 +24,7 @@ mod needed;
 mod newest;
 mod overlooked;
 mod ports;
+mod readiness;
 mod rebalance;
 mod replacement;
 mod restarts;

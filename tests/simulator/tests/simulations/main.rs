@@ -1,6 +1,7 @@
 //! Simulated clusters, from seeds and from scripts.
 
 mod clocks;
+mod readiness;
 mod replay;
 mod scaling;
 mod seeded_bugs;

@@ -6,7 +6,7 @@ use crate::{
     time::MS,
     world::World,
 };
-use shoal_model::{TaskState, TaskStatus};
+use shoal_model::{ContainerStatus, TaskState, TaskStatus};
 use std::mem;
 
 impl World {
@@ -20,12 +20,14 @@ impl World {
         err: &str,
     ) {
         let since = self.wall(host);
+        let readiness = self.readiness(task).filter(|_| state == TaskState::Running);
+        let container = readiness.map(|_| ContainerStatus { readiness, ..Default::default() });
         let agent = &mut self.agents[host];
         if agent.reports.get(task).is_some_and(|s| s.state > state) {
             return;
         }
         let (message, err) = (message.to_owned(), err.to_owned());
-        let status = TaskStatus { state, since, message, err, cause: None, container: None };
+        let status = TaskStatus { state, since, message, err, cause: None, container };
         agent.reports.insert(task.to_owned(), status);
         agent.unsent.insert(task.to_owned());
         self.report_soon(host);
