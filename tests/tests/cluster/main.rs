@@ -95,6 +95,7 @@ mod status;
 mod support_bundle;
 mod traces;
 mod traefik;
+mod traffic_labels;
 mod transcripts;
 mod trusted;
 mod ui;

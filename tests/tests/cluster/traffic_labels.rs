@@ -1,0 +1,189 @@
+//! Walks the declared effects of the traffic labels with real packets.
+
+use crate::fixture::{own_swarm, sh, sh_fails};
+use anyhow::ensure;
+use shoal_labels::{
+    AFFINITY, ALGORITHM, ALLOW_CLIENTS, ALLOW_FROM, CANARY_OF, CHECK, DENY_CLIENTS, Effect,
+    FrontendKind, GROUP, PREFER, PREFER_LOCAL, TRAFFIC_LABELS, TrafficLabel, WAIT,
+};
+use shoal_tests::{Cluster, RunningTask, WEB_IMAGE, patiently, wait_for};
+use std::{
+    net::{Ipv4Addr, SocketAddr, TcpStream},
+    time::Duration,
+};
+
+/// Requests in a row. All reach the same of three tasks by chance once in thousands.
+const COUNT: usize = 9;
+/// Serves its host name as the page, and has a file of that name.
+const SERVER: &str = "mkdir /site; hostname >/site/index.html; touch /site/$(hostname); \
+    httpd -p 80 -h /site; httpd -f -p 81 -h /site";
+const CONNECT_TIME: Duration = Duration::from_secs(1);
+const BASE_CHECK: &str = "http:80/";
+
+/// The pages that were served, up to the first failed request.
+type Pages = Vec<String>;
+
+/// A value for a label, and what it promises.
+struct Case {
+    service: &'static str,
+    value: &'static str,
+    holds: fn(FrontendKind, &Pages) -> bool,
+}
+
+fn all_from(host: &str, pages: &Pages) -> bool {
+    pages.len() == COUNT && pages.iter().all(|page| page == host)
+}
+
+/// `None` for the labels that need another cluster, and have their own tests.
+fn case(label: &str) -> Option<Case> {
+    let of_web = |value, holds| Some(Case { service: "web", value, holds });
+    let rejects: fn(FrontendKind, &Pages) -> bool = |_, pages| pages.is_empty();
+    match label {
+        ALGORITHM => of_web("round-robin", |_, pages| {
+            let has_turns = pages.iter().zip(pages.iter().skip(3)).all(|(one, later)| one == later);
+            pages.len() == COUNT && has_turns && pages[0] != pages[1]
+        }),
+        AFFINITY => {
+            of_web("client-ip", |_, pages| pages.first().is_some_and(|one| all_from(one, pages)))
+        }
+        PREFER_LOCAL => of_web("true", |_, pages| all_from("node3", pages)),
+        CHECK => of_web("http:80/node2", |kind, pages| match kind {
+            FrontendKind::HostPort => pages.is_empty(),
+            _ => all_from("node2", pages),
+        }),
+        CANARY_OF => Some(Case {
+            service: "next",
+            value: "web -l shoal.lb.canary-weight=100",
+            holds: |_, pages| all_from("next", pages),
+        }),
+        ALLOW_FROM => of_web("nobody", rejects),
+        ALLOW_CLIENTS => of_web("203.0.113.0/24", rejects),
+        DENY_CLIENTS => of_web("0.0.0.0/0", rejects),
+        PREFER | WAIT | GROUP => None,
+        other => panic!("{other} needs a case"),
+    }
+}
+
+/// `web` has a task on each node, and a frontend of each kind. Callers enter at the third node.
+struct Scene {
+    cluster: Cluster,
+    caller: RunningTask,
+    task_address: Ipv4Addr,
+}
+
+impl Scene {
+    fn new() -> Scene {
+        let cluster = own_swarm(3);
+        let create = "shoal service create -d --network app --stop-grace-period 0s";
+        let script = format!(
+            "shoal http enable --ca own; shoal network create -d overlay app
+             {create} --name web --mode global --hostname '{{{{.Node.Hostname}}}}' -p 8080:80 \
+                -p mode=host,published=9090,target=80 -l {CHECK}={BASE_CHECK} \
+                -l shoal.lb.check.interval=200ms -l shoal.lb.second-name=web-read \
+                -l shoal.lb.second-check={BASE_CHECK} -l shoal.http.ports=81 -l traefik.enable=true \
+                -l traefik.http.routers.web.entrypoints=web \
+                -l 'traefik.http.routers.web.rule=PathPrefix(`/`)' \
+                -l traefik.http.services.web.loadbalancer.server.port=80 {WEB_IMAGE} sh -c '{SERVER}'
+             {create} --name caller --constraint node.hostname==node3 {WEB_IMAGE}"
+        );
+        sh(cluster.node(0), &script);
+        let task = cluster.wait_for_tasks("web", 3, patiently()).unwrap().remove(0);
+        let task_address = task.address_on(&cluster.network_id("app").unwrap()).unwrap();
+        let caller = cluster.wait_for_tasks("caller", 1, patiently()).unwrap().remove(0);
+        Scene { cluster, caller, task_address }
+    }
+
+    fn pages(&self, kind: FrontendKind) -> anyhow::Result<Pages> {
+        match kind {
+            FrontendKind::Vip => self.inside("web"),
+            FrontendKind::SecondName => self.inside("web-read"),
+            FrontendKind::TaskAddress => self.inside(&self.task_address.to_string()),
+            FrontendKind::MeshPort => self.inside("web:81"),
+            FrontendKind::PublishedPort => self.outside(8080),
+            FrontendKind::HostPort => self.outside(9090),
+            FrontendKind::Route => self.outside(80),
+        }
+    }
+
+    fn inside(&self, host: &str) -> anyhow::Result<Pages> {
+        let script = format!(
+            "for i in $(seq {COUNT}); do timeout 2 wget -qO- http://{host}/ || break; done"
+        );
+        let output = self.cluster.exec(&self.caller, &script)?;
+        Ok(output.stdout.lines().map(str::to_owned).collect())
+    }
+
+    fn outside(&self, port: u16) -> anyhow::Result<Pages> {
+        let entry = SocketAddr::from((self.cluster.node(2).addr(), port));
+        let client = self.cluster.client(0);
+        // Rejected clients get no response, and a request would wait much longer for one.
+        if client.in_network(|| TcpStream::connect_timeout(&entry, CONNECT_TIME))?.is_err() {
+            return Ok(Pages::new());
+        }
+        let get = |_| client.http_get(&format!("http://{entry}/")).ok();
+        let served = (0..COUNT).map_while(get).take_while(|response| response.status == 200);
+        Ok(served.map(|response| response.body.trim().to_owned()).collect())
+    }
+
+    #[track_caller]
+    fn expect(&self, what: &str, kind: FrontendKind, is_expected: impl Fn(&Pages) -> bool) {
+        wait_for(&format!("{what} at the {}", kind.noun()), patiently(), || {
+            let pages = self.pages(kind)?;
+            ensure!(is_expected(&pages), "{pages:?}");
+            Ok(())
+        })
+        .unwrap();
+    }
+
+    fn walk(&self, label: &TrafficLabel, Case { service, value, holds }: Case) {
+        let name = label.name;
+        let applies = |kind: &FrontendKind| label.effect(*kind) == Effect::Applies;
+        for kind in FrontendKind::ALL.into_iter().filter(applies) {
+            let is_plain = |pages: &Pages| pages.len() == COUNT && !holds(kind, pages);
+            self.expect(&format!("traffic without {name}"), kind, is_plain);
+        }
+        let update = "shoal service update -d";
+        let [set, reset] = match (service, name) {
+            ("web", CHECK) => {
+                [value, BASE_CHECK].map(|check| format!("{update} --label-add {name}={check} web"))
+            }
+            ("web", _) => [
+                format!("{update} --label-add {name}={value} web"),
+                format!("{update} --label-rm {name} web"),
+            ],
+            _ => [
+                format!(
+                    "shoal service create -d --name {service} --hostname {service} --network app \
+                     --stop-grace-period 0s -l {name}={value} {WEB_IMAGE} sh -c '{SERVER}'"
+                ),
+                format!("shoal service rm {service}"),
+            ],
+        };
+        sh(self.cluster.node(0), &set);
+        for kind in FrontendKind::ALL.into_iter().filter(applies) {
+            self.expect(&format!("the effect of {name}"), kind, |pages| holds(kind, pages));
+        }
+        for kind in FrontendKind::ALL.into_iter().filter(|kind| !applies(kind)) {
+            self.expect(&format!("traffic despite {name}"), kind, |pages| pages.len() == COUNT);
+        }
+        sh(self.cluster.node(0), &reset);
+    }
+}
+
+#[test]
+fn each_label_works_at_the_frontends_that_its_row_declares() {
+    let scene = Scene::new();
+    let manager = scene.cluster.node(0);
+    let tasks = || sh(manager, "shoal service ps -q web | sort");
+    let first_tasks = tasks();
+    for label in &TRAFFIC_LABELS {
+        if FrontendKind::ALL.into_iter().any(|kind| label.effect(kind) == Effect::Rejected) {
+            let add = format!("shoal service update -d --label-add {}=name web", label.name);
+            sh_fails(manager, &add, "cannot be combined");
+        }
+        if let Some(case) = case(label.name) {
+            scene.walk(label, case);
+        }
+    }
+    assert_eq!(tasks(), first_tasks, "a label replaces no task");
+}
