@@ -223,6 +223,7 @@ fn the_service_has_its_log_in_order_and_its_texts_as_texts(browser: &mut Browser
         "all('#log div').map((one) => one.innerText.slice(0, 23)).every((time, n, times) => !n || times[n - 1] <= time)",
         "!all('#log *').some((one) => isRed(one, 'color'))",
         r"/shop_web.1\trunning\t.*%.*MiB\t0\t0/.test(text('#tasks'))",
+        r"/VIP\t\d+ task/.test(text('#frontends'))",
         r#"text('dl').includes(`<script>document.title='run'</script>"&amp;'`) && document.title.startsWith('Shoal')"#,
         "text('dl').includes('shoal.http.users') && !document.body.outerHTML.includes('W6ph5')",
     ] {

@@ -107,8 +107,11 @@ function requestsByTask(page) {
 // Each line is `KIND: PLAN`, as `shoal service explain` prints it.
 function frontendCard(page) {
   const lines = page.data.explanation?.Frontends ?? [];
-  const rows = lines.map((line) => line.split(/: (.*)/)).map(([kind, plan]) => [html('dt', {}, kind), html('dd', {}, plan)]);
-  return rows.length > 0 && card('Frontends', html('dl', {}, rows));
+  const rows = lines.map((line) => line.split(/: (.*)/)).map(([name, plan]) => ({ name, plan }));
+  return rows.length > 0 && card('Frontends', table('frontends', rows, [
+    ['Frontend', (row) => row.name],
+    ['Traffic', (row) => row.plan],
+  ]));
 }
 
 function backendTable({ backends }) {
