@@ -4,12 +4,16 @@ use crate::error::invalid;
 use shoal_common::durations;
 use shoal_decisions::network_of;
 use shoal_labels::{
-    CANARY_OF, CHECK, GROUP, HTTP_PORTS, PREFER, SCALE_MIN, SECOND_NAME, TRANSPORT, WAIT,
+    CANARY_OF, CHECK, GROUP, HTTP_PORTS, PREFER, SCALE_MIN, SECOND_NAME, STANDBY, STANDBY_PAUSE,
+    STANDBY_TAKEOVER, TRANSPORT, VERIFY_WAIT, WAIT,
 };
 use shoal_model::{
     NodeNetwork, ServiceOptions, State, Transport, attachments, checks::MAX_MEMBERS, docker,
     some_of, uses_routing_mesh, uses_vip,
 };
+
+/// The durations that 0.5.0 also reads in quotes.
+const QUOTABLE_EARLIER: [&str; 5] = [WAIT, VERIFY_WAIT, STANDBY, STANDBY_TAKEOVER, STANDBY_PAUSE];
 
 /// `id` is the service's, if it exists.
 pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -> Verdict {
@@ -44,8 +48,10 @@ fn readable_times(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -
     // Earlier versions already accept a number of seconds for this one.
     for row in times.filter(|row| row.name != shoal_labels::HTTP_TIMEOUT) {
         let Some(value) = label(spec, row.name) else { continue };
-        let is_new_format =
-            shoal_labels::parse_time(row.name, value).is_ok() && durations::parse(value).is_err();
+        let unquoted = value.trim_matches(['"', '\'']);
+        let as_read_earlier = if QUOTABLE_EARLIER.contains(&row.name) { unquoted } else { value };
+        let is_new_format = shoal_labels::parse_time(row.name, value).is_ok()
+            && durations::parse(as_read_earlier).is_err();
         if !is_new_format || present.is_some_and(|old| label(&old.spec, row.name) == Some(value)) {
             continue;
         }
