@@ -24,8 +24,6 @@ const RUNS: usize = 5;
 /// Aims for a node's cost, as ratios to the smaller cluster.
 const MAX_CREATION_RATIO: f64 = 2.0;
 const MAX_IDLE_RATIO: f64 = 1.5;
-/// A new check keeps all cores busy for a while, and the status rightly reports that.
-const SETTLING: Duration = Duration::from_secs(40);
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -128,10 +126,7 @@ fn disrupt(steps: &mut Steps, idle: Option<&Idle>) {
     steps.run("the leader is killed", |step| requests::during(step, faults::kill_leader));
     steps.run("the switch is off", faults::cut_switch);
     steps.run("readiness check on again", services::add_readiness_check);
-    steps.run("status after the outages", |step| {
-        step.fleet.pause(SETTLING);
-        services::status(step)
-    });
+    steps.run("status after the outages", services::status);
     steps.run("a tenth of the CPU time", |step| {
         faults::starve(step, idle.context("the idle CPU time is unknown")?)
     });

@@ -120,17 +120,9 @@ impl Fleet {
         Duration::from_secs(40 + 2 * self.size() as u64)
     }
 
+    /// Polls slowly, so that the managers spend little time on the benchmark's own requests.
     pub(super) fn wait<T>(
         &self,
-        what: &str,
-        attempt: impl FnMut() -> anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
-        Fleet::wait_within(self.timeout(), what, attempt)
-    }
-
-    /// Polls slowly, so that the managers spend little time on the benchmark's own requests.
-    pub(super) fn wait_within<T>(
-        limit: Duration,
         what: &str,
         mut attempt: impl FnMut() -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
@@ -138,8 +130,8 @@ impl Fleet {
         loop {
             match attempt() {
                 Ok(value) => return Ok(value),
-                Err(error) if began.elapsed() > limit => {
-                    return Err(error.context(format!("not within {limit:?}: {what}")));
+                Err(error) if began.elapsed() > self.timeout() => {
+                    return Err(error.context(format!("not within {:?}: {what}", self.timeout())));
                 }
                 Err(_) => thread::sleep(POLL_INTERVAL),
             }

@@ -19,8 +19,6 @@ pub(super) const SITE: &str = "web.internal";
 
 /// The page is the host name, which is that of the task's node.
 const SERVE: &str = "hostname >/www/index.html; trap 'exit 0' TERM; httpd -f -h /www & wait";
-/// Every step of an update changes the table of every node, so it takes longer than other waits.
-const UPDATE_TIME_PER_NODE: Duration = Duration::from_secs(4);
 /// Nodes still apply tables and contact peers after the last task runs. That belongs to the cost.
 const AFTERMATH: Duration = Duration::from_secs(3);
 const UPDATE_PARALLELISM: usize = 5;
@@ -102,8 +100,7 @@ pub(super) fn update(step: &mut Step<'_>) -> anyhow::Result<()> {
     let status = || anyhow::Ok(fleet.cluster.object(&path)?["UpdateStatus"].take());
     let earlier = status()?;
     fleet.shoal(&format!("service update -d --no-resolve-image --force {PUBLISHED}"))?;
-    let limit = fleet.timeout().max(UPDATE_TIME_PER_NODE * fleet.size() as u32);
-    let ended = Fleet::wait_within(limit, "the update to end", || {
+    let ended = fleet.wait("the update to end", || {
         let status = status()?;
         let has_begun = status != earlier && status["State"].is_string();
         ensure!(has_begun && status["State"] != "updating", "its status is {status}");
