@@ -46,7 +46,7 @@ pub enum ScalingError {
     Unusable {
         /// The label's name.
         label: String,
-        /// What is wrong, and the remedy.
+        /// What is wrong, and how to fix it.
         reason: String,
     },
 }

@@ -58,7 +58,7 @@ impl ServiceConfig {
             scaling: Scaling::parse(spec)?,
             tolerance: Tolerance::of(spec)?,
         };
-        // These two are read where only the service or the task is at hand.
+        // Only validated here, because their readers have no access to the state.
         Failover::read(&spec.labels)?;
         read(&spec.labels, START_TIMEOUT, parse_time)?;
         Ok(config)

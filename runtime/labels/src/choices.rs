@@ -45,11 +45,11 @@ macro_rules! choices {
 choices! {
     /// Which connections are recorded instead of rejected.
     Watch for WATCH {
-        /// Those from callers and those to the outside.
+        /// Incoming and outgoing connections.
         All = "true",
-        /// Those to the outside.
+        /// Connections that leave the cluster.
         Egress = "egress",
-        /// None.
+        /// No connections.
         Off = "false",
     }
 
@@ -57,15 +57,15 @@ choices! {
     Failover for FAILOVER {
         /// As soon as the node is down.
         Fast = "fast",
-        /// When it is lost.
+        /// After the normal grace period.
         Default = "default",
     }
 
     /// Whether running tasks move to emptier nodes.
     Rebalance for REBALANCE {
-        /// Whenever they are spread unevenly.
+        /// Whenever tasks are spread unevenly.
         Always = "true",
-        /// Until they are spread evenly.
+        /// Until tasks are spread evenly.
         Once = "once",
         /// Never.
         Off = "false",
@@ -73,17 +73,17 @@ choices! {
 
     /// Whether a single replica stays with its writable host paths.
     Binds for BINDS {
-        /// It stays.
+        /// The task stays on the node with the paths.
         Keep = "keep",
-        /// It may run on any node.
+        /// The task can run on any node.
         Free = "free",
     }
 
     /// Which anonymous volumes a new task gets.
     Anonymous for ANONYMOUS {
-        /// Those of its predecessor.
+        /// The previous task's volumes.
         Keep = "keep",
-        /// Empty ones.
+        /// New, empty volumes.
         Renew = "renew",
     }
 }

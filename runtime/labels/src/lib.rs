@@ -64,7 +64,7 @@ impl Label {
 /// Whether a change replaces tasks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Replaces {
-    /// It applies to the running tasks.
+    /// The change applies to the running tasks.
     Never,
     /// Only under this condition, in the manual's words.
     When(&'static str),

@@ -1,4 +1,4 @@
-//! Makes the JSON schema for editors from the table, and holds the manual's copy against it.
+//! Generates the JSON schema for editors from the table, and checks the manual's copy.
 use serde_json::{Map, Value, json};
 use shoal_labels::{ALL, Label, Place, Type};
 use std::{env, fs, path::Path};

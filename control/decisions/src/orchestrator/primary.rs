@@ -5,10 +5,10 @@ use crate::serving::Serving;
 use shoal_model::{Availability, NodeState, Service, Task, TaskState};
 use std::time::Duration;
 
-/// A replica may find no node, or never start. The drain then goes on without it.
+/// If a replica cannot be scheduled or does not start, the drain continues after this time.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
-/// Whether a task that has to leave its node still stays.
+/// Whether the drain of this task is delayed until the replicas run.
 pub(super) fn waits_for_replicas(plan: &mut Plan<'_>, service: &Service, task: &Task) -> bool {
     let state = plan.state;
     let Some(node) = plan.node_of(task) else { return false };

@@ -130,7 +130,7 @@ impl Fallback {
             now + Backoff::jittered(uncovered.pause.advance(), self.random.random());
     }
 
-    /// This node has woken so much later than it asked for. In a severe overload no poll gets a
+    /// This node's timer fired late by `delay`. In a severe overload no poll gets a
     /// response, so the responses' times cannot slow the polls down.
     pub(super) fn handle_timer_delay(&mut self, delay: Duration) {
         if delay > LATE_RESPONSE {
