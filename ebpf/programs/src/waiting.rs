@@ -1,7 +1,7 @@
 //! Lets new TCP connections wait for a backend. No packet is stored: the client retransmits its SYN.
 //!
 //! ```text
-//! SYN, and there is no backend ─> dropped; the daemon is told, and may wake the service
+//! SYN, and there is no backend ─> dropped; if the policy admits the caller, the daemon may wake the service
 //! refusal, and no other backend can be tried ─> dropped
 //! either, after the service's time limit ─> the client gets a reset
 //! ```
@@ -11,7 +11,7 @@ use aya_ebpf::{
     maps::{LruHashMap, RingBuf},
 };
 use shoal_maps::{
-    Address, DropReason, FlowKey, PortKey,
+    Address, AllowedKey, DropReason, FlowKey, PortKey,
     waiting::{
         MAX_WAITING, MAX_WOKEN, NO_TASK_YET, WAKE_INTERVAL, WAKES_BYTES, has_time_left, waiting_key,
     },
@@ -35,6 +35,8 @@ static WAKES: RingBuf = RingBuf::with_byte_size(WAKES_BYTES, 0);
 /// The VIP or published port that a client has called.
 struct Called {
     service: u64,
+    /// The key of a VIP's policy, or 0. A published port has checked its clients before.
+    policy: u64,
     /// Whether a SYN is refused although there are tasks, because they have no IPv6 address.
     lacks_family: bool,
     wait_seconds: u8,
@@ -80,7 +82,7 @@ extern "C" fn shoal_holds_syn(sequence: u32, default_seconds: u32) -> u64 {
     if called.lacks_family || !may_wait(key, sequence, wait_seconds) {
         return 0;
     }
-    if has_own_limit {
+    if has_own_limit && is_admitted(called.policy, key) {
         wake(called.service);
     }
     1
@@ -107,11 +109,30 @@ extern "C" fn shoal_holds_refusal() -> u64 {
 fn called(vip: &Address, flow: &FlowKey) -> Option<Called> {
     if let Some(vip) = found!(VIPS, vip) {
         let wait_seconds = vip.choice.wait_seconds;
-        return Some(Called { service: vip.service, lacks_family: false, wait_seconds });
+        return Some(Called {
+            service: vip.service,
+            policy: vip.policy,
+            lacks_family: false,
+            wait_seconds,
+        });
     }
     let port = found!(PORTS, &PortKey::new(flow.destination_port, TCP))?;
     let lacks_family = port.backends != 0 && !flow.destination.is_v4();
-    Some(Called { service: port.service, lacks_family, wait_seconds: port.wait_seconds })
+    Some(Called { service: port.service, policy: 0, lacks_family, wait_seconds: port.wait_seconds })
+}
+
+/// Guests and namespaces within containers bypass the socket programs, and the packet programs
+/// check a policy only once there is a backend.
+#[inline(always)]
+fn is_admitted(policy: u64, flow: &FlowKey) -> bool {
+    if policy == 0 {
+        return true;
+    }
+    let Some(sender) = found!(ENDPOINTS, &flow.source) else { return false };
+    let key = AllowedKey { service: policy, from: sender.service };
+    found!(ALLOWED, &key).is_some()
+        || found!(ALLOWED, &key.at(flow.destination_port)).is_some()
+        || found!(ALLOWED, &AllowedKey::watched(policy)).is_some()
 }
 
 #[inline(always)]

@@ -114,3 +114,23 @@ fn a_flood_makes_no_flows_and_wakes_its_service_once_in_each_interval() {
         assert!((1..=intervals + 1).contains(&wakes), "{wakes} in {intervals} intervals");
     });
 }
+
+#[test]
+fn a_caller_that_the_policy_rejects_wakes_nothing() {
+    isolated(|| {
+        let mut kernel = Kernel::new();
+        // The fixture's policies admit some callers at port 80.
+        let syn = Frame::syn((Family::V4.app(2), 40_000), (Family::V4.app(100), 81), 1_000);
+        for (callers, wakes) in [(vec![], false), (vec![0, 1, 2], true)] {
+            let mut table = table(&[]);
+            table.options[0].policy = Some((callers, false));
+            let trace =
+                Comparison::new(&mut kernel, &table).bytes(Port::ContainerA, &syn.ethernet());
+            let steps = trace.expect("both agree").expect("it runs").steps;
+            assert_eq!(steps.iter().any(|step| step.contains("and wakes")), wakes, "{steps:?}");
+            let mut ring =
+                RingBuf::try_from(kernel.node.tables.object.map_mut("WAKES").unwrap()).unwrap();
+            assert_eq!(ring.next().is_some(), wakes);
+        }
+    });
+}
