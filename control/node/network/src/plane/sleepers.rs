@@ -5,13 +5,15 @@
 //! and a task's node sees the open ones.
 #![expect(unsafe_code, reason = "tokio registers descriptors only by an unsafe call")]
 use super::Plane;
+use crate::{services::http_ports, tables::addresses};
 use anyhow::Result;
 use shoal_common::{boxed, next_tick};
 use shoal_lb::{Wakes, service_hashes};
-use shoal_links::{LinksError, NetNs, established, listeners};
-use shoal_model::{NodeTable, TableService};
+use shoal_links::{Established, LinksError, NetNs, established, listeners};
+use shoal_model::{NodeTable, TableService, is_guest};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     sync::Arc,
     time::Duration,
 };
@@ -84,7 +86,7 @@ impl SleeperWatch {
                 let sent = self.plane.with_lb(|lb| Ok(lb.connections_to(&task.id)))?.unwrap_or(0);
                 self.sent.insert(task.id.clone(), sent);
                 let has_new = sent != before.get(&task.id).copied().unwrap_or(0);
-                if has_new || self.has_clients(service, &task.id)? {
+                if has_new || self.has_clients(table, service, &task.id)? {
                     used.insert(service.id.clone());
                 }
             }
@@ -92,14 +94,46 @@ impl SleeperWatch {
         Ok(used)
     }
 
-    fn has_clients(&self, service: &TableService, task: &str) -> Result<bool> {
+    fn has_clients(&self, table: &NodeTable, service: &TableService, task: &str) -> Result<bool> {
         let Some(netns) = self.plane.netns_of(task) else { return Ok(false) };
-        let has_accepted = self.plane.with_lb(|lb| Ok(lb.has_accepted(task)))?;
-        if !has_accepted || !service.options.is_checked {
-            return Ok(has_accepted);
+        if !self.plane.with_lb(|lb| Ok(lb.has_accepted(task)))? {
+            return Ok(false);
         }
-        // The counted connection may be the readiness check's. In doubt, the task stays.
-        Ok(NetNs::open(&netns).and_then(|netns| netns.run_in(has_other_peer)?).unwrap_or(true))
+        let proxies = self.plane.desired.lock().node.proxies.addresses.clone();
+        let mesh_ports = http_ports(service);
+        if !service.options.is_checked && proxies.is_empty() && mesh_ports.is_empty() {
+            return Ok(true);
+        }
+        let reported = ReportedConnections::of(table, proxies, mesh_ports);
+        let accepted = NetNs::open(&netns).and_then(|netns| netns.run_in(accepted)?);
+        // In doubt, the task stays.
+        Ok(accepted.map_or(true, |all| all.iter().any(|one| reported.is_client(one))))
+    }
+}
+
+/// The connections that show no use by being open. Proxies keep idle ones, and report their requests.
+struct ReportedConnections {
+    proxies: Vec<IpAddr>,
+    mesh_ports: Vec<u16>,
+    /// The addresses from which a node's mesh proxy connects. Guests have no such proxy.
+    mesh_callers: BTreeSet<IpAddr>,
+}
+
+impl ReportedConnections {
+    fn of(table: &NodeTable, proxies: Vec<IpAddr>, mesh_ports: Vec<u16>) -> ReportedConnections {
+        let callers =
+            table.services.iter().filter(|one| !mesh_ports.is_empty() && !is_guest(&one.id));
+        let attachments = callers.flat_map(|one| &one.tasks).flat_map(|task| &task.networks);
+        let mesh_callers = attachments.flat_map(addresses).collect();
+        ReportedConnections { proxies, mesh_ports, mesh_callers }
+    }
+
+    fn is_client(&self, connection: &Established) -> bool {
+        let peer = connection.peer.ip().to_canonical();
+        let is_check = peer == connection.local.ip().to_canonical() || peer.is_loopback();
+        let is_of_mesh =
+            self.mesh_ports.contains(&connection.local.port()) && self.mesh_callers.contains(&peer);
+        !is_check && !is_of_mesh && !self.proxies.contains(&peer)
     }
 }
 
@@ -118,12 +152,37 @@ fn called(table: &NodeTable, hashes: &BTreeSet<u64>) -> BTreeSet<String> {
     called
 }
 
-/// Whether this thread's namespace has accepted a connection from elsewhere.
-fn has_other_peer() -> Result<bool, LinksError> {
+/// The open connections that this thread's namespace has accepted.
+fn accepted() -> Result<Vec<Established>, LinksError> {
     let ports = BTreeSet::from_iter(listeners()?.iter().map(|listener| listener.at.port()));
-    let open = established()?;
-    Ok(open.iter().any(|one| {
-        let peer = one.peer.ip();
-        ports.contains(&one.local.port()) && peer != one.local.ip() && !peer.is_loopback()
-    }))
+    let mut open = established()?;
+    open.retain(|connection| ports.contains(&connection.local.port()));
+    Ok(open)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tables::tests::{table, task};
+
+    #[test]
+    fn connections_of_checks_and_proxies_keep_no_service_awake() {
+        let table = table(vec![task("caller", "n2", true, 12)]);
+        let reported = ReportedConnections::of(&table, vec![[10, 0, 0, 9].into()], vec![80]);
+        for (peer, port, is_client) in [
+            ([10, 0, 1, 11], 81, false),
+            ([10, 0, 0, 9], 81, false),
+            ([10, 0, 1, 12], 80, false),
+            ([10, 0, 1, 12], 81, true),
+            ([192, 0, 2, 7], 80, true),
+        ] {
+            let connection = Established {
+                local: ([10, 0, 1, 11], port).into(),
+                peer: (peer, 40_000).into(),
+                peer_scale: 7,
+                cgroup: 0,
+            };
+            assert_eq!(reported.is_client(&connection), is_client, "{peer:?} to port {port}");
+        }
+    }
 }
