@@ -513,6 +513,10 @@ pub fn node_options(spec: &docker::ServiceSpec, networks: &[&str]) -> BTreeMap<S
         Some(stack) => options.insert(STACK.to_owned(), stack.to_owned()),
         None => options.remove(STACK),
     };
+    // Nodes of 0.5.0 ignore these numbers if they are in quotes.
+    for label in [CANARY_WEIGHT, SCALE_MIN, SPILL_AT] {
+        options.entry(label.to_owned()).and_modify(|number| *number = shoal_labels::word(number));
+    }
     if let Some(algorithm) = options.get_mut(ALGORITHM)
         && *algorithm == Algorithm::Hash.as_str()
     {
