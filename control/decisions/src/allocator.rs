@@ -7,10 +7,11 @@ use crate::{
     ports::{PortError, Ports},
     spec::network_of,
 };
+use shoal_labels::FrontendKind;
 use shoal_model::{
     AttachmentRequest, Change, ContainerAttachment, EndpointState, NetAddresses, Network, Node,
     NodeNetwork, NodeState, Object, ObjectKind, PortAddresses, Service, State, Task, TaskState,
-    Timestamp, attachments, docker, publishes_ports, uses_routing_mesh, uses_vip,
+    Timestamp, attachments, docker, has_frontend, publishes_ports, uses_routing_mesh, uses_vip,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -257,14 +258,10 @@ fn endpoint<'a>(
             }
         }
     }
-    if has_second_name(&service.spec) {
+    if has_frontend(&service.spec, FrontendKind::SecondName) {
         add_second_vips(state, &had.second_vips, pools, &mut given);
     }
     given
-}
-
-fn has_second_name(spec: &docker::ServiceSpec) -> bool {
-    spec.labels.as_ref().is_some_and(|labels| labels.contains_key(shoal_labels::SECOND_NAME))
 }
 
 /// Gives the second name a VIP on each network that has names.

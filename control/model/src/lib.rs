@@ -30,6 +30,7 @@ mod findings;
 mod firewall;
 mod fixed_addresses;
 pub mod floating;
+mod frontends;
 mod generic;
 pub mod gojson;
 mod guests;
@@ -108,6 +109,7 @@ pub use findings::{
 };
 pub use firewall::{FirewallBypass, FirewallHealth, FirewallProgram, PortRange};
 pub use fixed_addresses::{FixedAddresses, InvalidFixedAddresses};
+pub use frontends::{AddedName, has_frontend};
 pub use generic::GenericResource;
 pub use guests::{GUEST_PREFIX, GUEST_SUFFIX, Guest, GuestRequest, is_guest};
 pub use holdings::Holdings;

@@ -7,8 +7,7 @@ use crate::{
     scope::{is_below, label_of, name_of},
 };
 use shoal_decisions::{Frontend, frontends};
-use shoal_labels::GROUP;
-use shoal_model::{FixedAddresses, Network, Service, docker::ServiceSpec};
+use shoal_model::{FixedAddresses, Network, Service, ServiceOptions, docker::ServiceSpec};
 use std::net::IpAddr;
 
 impl Scope<'_> {
@@ -104,8 +103,8 @@ impl Scope<'_> {
 }
 
 fn group_outside_stacks(spec: &ServiceSpec) -> Option<String> {
-    let group = spec.labels.as_ref()?.get(GROUP)?;
-    label_of(spec).is_none().then(|| group.trim().to_ascii_lowercase())
+    let options = ServiceOptions::of(spec);
+    options.group().filter(|_| label_of(spec).is_none()).map(str::to_owned)
 }
 
 pub(crate) fn taken(name: &str) -> String {

@@ -8,6 +8,7 @@ pub(crate) use scopes::add_scopes;
 use ipnetwork::IpNetwork;
 use owners::Owners;
 use shoal_dns::{NameTable, NamedPort, PublicZone, ServiceNames};
+use shoal_labels::FrontendKind;
 use shoal_model::{NetAddresses, NodeTable, PublishedPort, TableService};
 use std::{collections::HashMap, net::IpAddr};
 
@@ -29,7 +30,9 @@ pub(crate) fn name_table(table: &NodeTable) -> NameTable {
             ));
             services.push(own);
             added.extend(
-                added_names(&network.id, service).filter(|added| allows(service, added.name)),
+                added_names(&network.id, service)
+                    .into_iter()
+                    .filter(|added| allows(service, added.name)),
             );
         }
         let services = services
@@ -120,32 +123,18 @@ fn names_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames
     })
 }
 
-/// The names that a service has by its labels.
-fn added_names<'s>(
-    network: &str,
-    service: &'s TableService,
-) -> impl Iterator<Item = ServiceNames<'s>> + use<'s> {
-    group_name_on(network, service).into_iter().chain(second_name_on(network, service))
-}
-
-fn group_name_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames<'s>> {
-    Some(ServiceNames {
-        name: service.options.group()?,
-        aliases: &[],
-        vips: both(service.vips.iter().find(|vip| vip.network_id == network)?),
-        ..names_on(network, service)?
-    })
-}
-
-/// The second name has only a VIP, so no DNS answer changes with a readiness check.
-fn second_name_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames<'s>> {
-    Some(ServiceNames {
-        name: service.options.second_name()?,
-        aliases: &[],
-        vips: both(service.second_vips().find(|vip| vip.network_id == network)?),
-        tasks: Vec::new(),
-        ports: named_ports(service).collect(),
-    })
+/// The names that a service has by its labels. They lead to VIPs, so no DNS answer changes with a
+/// readiness check.
+fn added_names<'s>(network: &str, service: &'s TableService) -> Vec<ServiceNames<'s>> {
+    let names = service.options.added_names().filter_map(|added| {
+        let vip = service.vips_of(added.kind).into_iter().find(|vip| vip.network_id == network)?;
+        let mut names = names_on(network, service)?;
+        if added.kind == FrontendKind::SecondName {
+            names.tasks.clear();
+        }
+        Some(ServiceNames { name: added.name, aliases: &[], vips: both(vip), ..names })
+    });
+    names.collect()
 }
 
 /// Names and numbers of a service's ports. A published port also has its number in the container

@@ -77,11 +77,9 @@ pub(super) fn keys(service: &TableService) -> Vec<Key<'_>> {
     for at in service.vips.iter().chain(service.tasks.iter().flat_map(|task| &task.networks)) {
         keys.extend(at.aliases.iter().chain([&service.name]).map(|n| Key::dns(&at.network_id, n)));
     }
-    if let Some(name) = options.second_name() {
-        keys.extend(service.second_vips().map(|at| Key::dns(&at.network_id, name)));
-    }
-    if let Some(name) = options.group() {
-        keys.extend(service.vips.iter().map(|at| Key::dns(&at.network_id, name)));
+    for added in options.added_names() {
+        let vips = service.vips_of(added.kind).into_iter();
+        keys.extend(vips.map(|vip| Key::dns(&vip.network_id, added.name)));
     }
     keys.extend(GroupId::of(service).map(Key::Group));
     for task in &service.tasks {

@@ -33,11 +33,13 @@ pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceS
             ),
         )?;
     }
-    if let Some(name) = options.group() {
-        added_name(state, spec, GROUP, name)?;
+    for added in options.added_names() {
+        added_name(state, spec, added.label, added.name)?;
+    }
+    if options.group().is_some() {
         group(state, id, spec, &options)?;
     }
-    options.second_name().map_or(Ok(()), |name| added_name(state, spec, SECOND_NAME, name))
+    Ok(())
 }
 
 /// Nodes of 0.5.0 read only Go's format. They would withdraw every task of a service whose check
