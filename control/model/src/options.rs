@@ -429,6 +429,11 @@ impl ServiceOptions {
         self.checks.as_ref()?.group.as_deref()
     }
 
+    /// Whether both services are members of one group.
+    pub fn is_grouped_with(&self, other: &ServiceOptions) -> bool {
+        self.group().is_some() && self.group() == other.group() && self.stack == other.stack
+    }
+
     /// Whether only one of its tasks may get traffic.
     pub fn is_single(&self) -> bool {
         self.checks.as_ref().is_some_and(|checks| checks.is_single)

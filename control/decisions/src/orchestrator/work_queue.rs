@@ -30,7 +30,7 @@ impl Subject {
 /// Nodes and services to reconcile. A changed object queues:
 ///
 /// ```text
-/// a task         its service; its node, if the task lives and may be rejected there
+/// a task         its service and group; its node, if the task lives and may be rejected there
 /// a service      itself; nodes with its tasks, which it may not allow any more
 /// a node         itself, services with tasks there, global services
 /// either of them nodes that miss a claimed volume; after a removal all nodes with claims
@@ -62,6 +62,8 @@ pub(super) struct WorkQueue {
     rebalanced: BTreeSet<String>,
     /// Services of placement groups, which each call looks at.
     grouped: BTreeSet<String>,
+    /// Services that are balanced together with others. A primary among them waits for their tasks.
+    members: BTreeSet<String>,
     /// Nodes with claims on volumes, and those of them on which such a volume is missing.
     claiming: BTreeSet<String>,
     missing_volumes: BTreeSet<String>,
@@ -127,10 +129,20 @@ impl WorkQueue {
         // The removal of a task also records its service as changed.
         let Some(task) = state.tasks.get(id) else { return };
         insert(&mut self.services, &task.service_id);
+        self.touch_group(state, &task.service_id);
         self.note_swap(state, task);
         if slots::is_live(task) && !task.status.state.is_terminal() && task.node_id.is_some() {
             insert(&mut self.changed_tasks, id);
         }
+    }
+
+    fn touch_group(&mut self, state: &State, service: &str) {
+        if !self.members.contains(service) {
+            return;
+        }
+        let own = &state.service_config(service).traffic;
+        let is_member = |id: &&String| state.service_config(id).traffic.is_grouped_with(own);
+        self.services.extend(self.members.iter().filter(is_member).cloned());
     }
 
     fn note_swap(&mut self, state: &State, task: &Task) {
@@ -142,7 +154,12 @@ impl WorkQueue {
     fn touch_service(&mut self, state: &State, id: &str) {
         insert(&mut self.services, id);
         state.spread(&id.into()).for_each(|(node, _)| insert(&mut self.nodes, node.as_str()));
+        // Its former group is no longer known.
+        let was_member = self.members.contains(id);
         self.update_lists(state, id);
+        if was_member || self.members.contains(id) {
+            self.services.extend(self.members.iter().cloned());
+        }
     }
 
     /// Updates the sets of global, grouped, held and rebalanced services.
@@ -152,6 +169,7 @@ impl WorkQueue {
         set_member(&mut self.global, id, service.is_some_and(is_global));
         let group = service.and_then(|service| PlacementGroup::of(&service.spec));
         set_member(&mut self.grouped, id, group.is_some());
+        set_member(&mut self.members, id, state.service_config(id).traffic.group().is_some());
         let is_held = |s: &Service| {
             update_waits(s).is_some()
                 || room::matters(s)

@@ -86,6 +86,33 @@ fn a_drain_stops_the_primary_when_the_replicas_run_elsewhere() {
 }
 
 #[test]
+fn a_drain_keeps_a_groups_primary_while_the_node_is_edited() {
+    let mut world = World::new();
+    world.node("n1");
+    for name in ["db", "replica"] {
+        world.service(name, 1, &[], |spec| {
+            label(spec, "shoal.lb.check", "tcp:1");
+            label(spec, "shoal.lb.check.single", "true");
+            label(spec, "shoal.lb.group", "pg");
+        });
+    }
+    world.run();
+    for (name, readiness) in [("db", Ready), ("replica", Withdrawn)] {
+        let task = world.running(name)[0].id.clone();
+        world.set_readiness(&task, readiness);
+    }
+    world.set_node("n1", |node| node.availability = Availability::Drain);
+    world.run();
+    world.pass(5_000);
+    world.set_node("n1", |node| _ = node.labels.insert("rack".to_owned(), "7".to_owned()));
+    world.run();
+    assert_eq!(remaining(&world), [Ready]);
+    world.node("n2");
+    world.run();
+    assert_eq!(remaining(&world), []);
+}
+
+#[test]
 fn a_drain_waits_at_most_a_minute_for_replicas_that_find_no_node() {
     let mut world = database(ORDERS[0]);
     world.set_node("n2", |node| node.availability = Availability::Pause);

@@ -99,7 +99,7 @@ fn group(
     let others = state.services.keys().filter(|other| Some(*other) != id);
     let members = others
         .map(|other| &state.service_config(other).traffic)
-        .filter(|other| other.stack == options.stack && other.group() == options.group());
+        .filter(|other| other.is_grouped_with(options));
     check(
         members.count() < MAX_MEMBERS,
         format_args!("label {GROUP}: a group can have at most {MAX_MEMBERS} services"),
