@@ -139,9 +139,9 @@ pub use objects::{
 };
 pub use oom_kills::OomKilledContainer;
 pub use options::{
-    Algorithm, Canary, HTTP_PORTS_LABEL, Limited, MAX_ALLOWED_SERVICES, OUTSIDE, OptionError,
-    PortName, STACK_NETWORKS_OPTION, ServiceOptions, Transport, has_egress_policy, node_options,
-    option_labels, own_resolvers, stack_in,
+    Algorithm, Canary, HTTP_PORTS_LABEL, Limited, MAX_ALLOWED_SERVICES, MAX_CANARIES, OUTSIDE,
+    OptionError, PortName, STACK_NETWORKS_OPTION, ServiceOptions, Transport, has_egress_policy,
+    node_options, option_labels, own_resolvers, stack_in,
 };
 pub use outgoing::{CallCounts, CallReport, CallTarget, MAX_CALL_TARGETS, OutgoingCalls};
 pub use overlay::{Overlay, OverlayPeer};

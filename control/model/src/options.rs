@@ -57,6 +57,9 @@ const DEFAULT_AFFINITY: u32 = 10_800;
 const DEFAULT_SPILL_AT: u16 = 100;
 /// Maximum number of services in one policy.
 pub const MAX_ALLOWED_SERVICES: usize = 64;
+/// Maximum number of canaries of one service. The nodes' eBPF programs divide its connections into
+/// that many shares, and one for the service itself.
+pub const MAX_CANARIES: usize = 3;
 /// Maximum number of named ports of a service.
 const MAX_PORT_NAMES: usize = 64;
 /// Maximum length of a stack's name, which is a part of its services' names.

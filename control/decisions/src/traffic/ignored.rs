@@ -5,7 +5,8 @@ use shoal_labels::{
     TRAFFIC_LABELS, VERIFY, Weight,
 };
 use shoal_model::{
-    OUTSIDE, Service, ServiceOptions, SharedNetwork, State, docker::ServiceSpec, uses_vip,
+    MAX_CANARIES, OUTSIDE, Service, ServiceOptions, SharedNetwork, State, docker::ServiceSpec,
+    uses_vip,
 };
 use std::collections::BTreeSet;
 
@@ -95,7 +96,8 @@ fn listed_sharers(state: &State, options: &ServiceOptions) -> Vec<Problem> {
 }
 
 fn canary(state: &State, spec: &ServiceSpec, options: &ServiceOptions) -> Option<Problem> {
-    let main = named(state, options, &options.canary.as_ref()?.of)?;
+    let own = options.canary.as_ref()?;
+    let main = named(state, options, &own.of)?;
     let name = main.name();
     let theirs = &state.service_config(&main.id).traffic;
     let kinds = frontend_kinds(&main.spec);
@@ -111,6 +113,11 @@ fn canary(state: &State, spec: &ServiceSpec, options: &ServiceOptions) -> Option
     } else if kinds.contains(&FrontendKind::PublishedPort) && has_other_clients {
         let what = format!("has no effect at the ports of {name}, which admit other clients");
         (what, "give both services the same lists of clients")
+    } else if overfills_group(state, spec, own.weight, theirs) {
+        let what = format!(
+            "exceeds the {MAX_CANARIES} canaries or 100 % that the group of {name} can have"
+        );
+        (what, "remove a canary of the group, or lower the weights")
     } else if admits_fewer_callers(options, theirs) {
         let what = format!("drops its share of UDP from callers that only {name} admits");
         (what, "give both services the same policy")
@@ -122,10 +129,24 @@ fn canary(state: &State, spec: &ServiceSpec, options: &ServiceOptions) -> Option
 
 /// In a group, the strictest member decides.
 fn is_single(state: &State, options: &ServiceOptions) -> bool {
-    let Some(group) = options.group() else { return options.is_single() };
-    state.services.keys().map(|id| &state.service_config(id).traffic).any(|member| {
-        member.is_single() && member.group() == Some(group) && member.stack == options.stack
-    })
+    if options.group().is_none() {
+        return options.is_single();
+    }
+    let mut all = state.services.keys().map(|id| &state.service_config(id).traffic);
+    all.any(|member| member.is_single() && member.is_grouped_with(options))
+}
+
+/// The limits hold for each member, but a group's VIPs have the canaries of all members.
+fn overfills_group(state: &State, spec: &ServiceSpec, weight: u8, main: &ServiceOptions) -> bool {
+    let others = state.services.values().filter(|other| other.spec.name != spec.name);
+    let shares = others.filter_map(|other| {
+        let options = &state.service_config(&other.id).traffic;
+        let canary = options.canary.as_ref()?;
+        let theirs = &state.service_config(&named(state, options, &canary.of)?.id).traffic;
+        theirs.is_grouped_with(main).then_some(canary.weight)
+    });
+    let weights = Vec::from_iter(shares.chain([weight]).map(u32::from));
+    weights.len() > MAX_CANARIES || weights.iter().sum::<u32>() > 100
 }
 
 fn admits_fewer_callers(canary: &ServiceOptions, main: &ServiceOptions) -> bool {

@@ -1,11 +1,7 @@
 //! Checks whether a service may get a share of another's connections.
 use crate::error::invalid;
 use shoal_labels::{CANARY_OF, CANARY_WEIGHT};
-use shoal_model::{ControlError, ServiceOptions, State, docker};
-
-/// Maximum number of canaries of one service. The nodes' eBPF programs divide its connections into
-/// that many shares, and one for the service itself.
-const MAX_CANARIES: usize = 3;
+use shoal_model::{ControlError, MAX_CANARIES, ServiceOptions, State, docker};
 
 /// Refuses a service that is its own canary, a canary beyond [`MAX_CANARIES`], and canaries that
 /// together get more than 100 % of a service's connections.
