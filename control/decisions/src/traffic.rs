@@ -10,6 +10,7 @@ pub use groups::{GroupId, Pool, groups, pooled_with};
 pub use ignored::ignored_labels;
 pub use plan::{Access, Backend, CanaryShare, Missing, Permit, Plan, WhenEmpty};
 pub use shoal_labels::FrontendKind;
+pub use summary::describe;
 pub(crate) use summary::summary;
 
 use shoal_model::{NodeTable, OUTSIDE, TableService, TableTask, is_guest};

@@ -68,6 +68,9 @@ pub struct FlowTrace {
     pub source: FlowEnd,
     /// The address that the client uses.
     pub destination: FlowEnd,
+    /// The rules of the service's frontend that the client calls, as this node has resolved them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub frontend: Option<String>,
     /// The programs that handle the connection, in order.
     pub stages: Vec<TraceStage>,
     /// What happens to it in the end, on this node.

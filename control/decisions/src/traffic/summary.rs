@@ -45,7 +45,8 @@ fn table(state: &State, service: &Service) -> NodeTable {
     NodeTable { services: rows.into(), ..NodeTable::default() }
 }
 
-fn describe(kind: FrontendKind, plan: Plan<'_>) -> String {
+/// One plan as a line of text.
+pub fn describe(kind: FrontendKind, plan: Plan<'_>) -> String {
     let Plan { access, backends, preferred: _, canaries, affinity, when_empty } = plan;
     let WhenEmpty { missing: _, wakes, wait_seconds } = when_empty;
     let applies = |name: &str| {

@@ -128,6 +128,7 @@ impl Balancing for MemorySwarm {
             protocol: question.protocol.to_string(),
             source: end(&question.from, 4),
             destination: end(&question.to, 2),
+            frontend: None,
             stages: vec![TraceStage {
                 program: "vip_connect4".to_owned(),
                 given: "connect() to 10.0.1.2:80".to_owned(),

@@ -33,6 +33,9 @@ pub(crate) async fn run(client: &Client, command: LbCommand) -> CliResult<()> {
 /// Each program with its input and its steps.
 fn trace_text(trace: &FlowTrace) -> String {
     let mut out = String::new();
+    if let Some(frontend) = &trace.frontend {
+        out.push_str(&format!("{frontend}\n"));
+    }
     for stage in &trace.stages {
         out.push_str(&format!("{}: {}\n", stage.program, stage.given));
         stage.steps.iter().for_each(|step| out.push_str(&format!("  {step}\n")));

@@ -1,6 +1,7 @@
 //! Traces a connection: runs the model of the eBPF programs on the present content of this node's
 //! maps, with names instead of ids. Pure; changes no map.
 mod by_name;
+mod frontend;
 
 pub(crate) use by_name::trace_by_name;
 
@@ -131,6 +132,7 @@ fn trace(input: TraceInput<'_>, question: &TraceRequest) -> Result<FlowTrace, St
             protocol: question.protocol.to_string(),
             source: names.end(ends[0]),
             destination: names.end(ends[1]),
+            frontend: frontend::rules(&input, question.protocol, ends[1]),
             ..FlowTrace::default()
         },
         model_names: model_names(table),

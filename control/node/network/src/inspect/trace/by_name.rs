@@ -104,6 +104,7 @@ pub(crate) fn trace_by_name(
                 protocol: question.protocol.to_string(),
                 source: own.map(|own| names.end(own)).unwrap_or_default(),
                 destination: FlowEnd { port, ..FlowEnd::default() },
+                frontend: None,
                 stages: Vec::new(),
                 outcome: outcome.to_owned(),
             }
