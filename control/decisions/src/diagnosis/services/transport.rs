@@ -2,13 +2,14 @@
 use super::Case;
 use crate::relays::is_behind_nat;
 use shoal_labels::TRANSPORT;
-use shoal_model::{Fault, Finding};
+use shoal_model::{Fault, Finding, Transport};
 
 impl Case<'_> {
     /// Any node counts, because each one receives traffic for a published port.
     pub(super) fn direct_across_nat(self) -> Option<Finding> {
-        let label = self.service.spec.labels.as_ref()?.get(TRANSPORT);
-        label.filter(|value| shoal_labels::word(value) == "direct")?;
+        if self.state.service_config(&self.service.id).traffic.transport != Transport::Direct {
+            return None;
+        }
         let node = self.state.nodes.values().find(|node| is_behind_nat(node))?;
         let what = format!(
             "{TRANSPORT}=direct does not work across NAT, and {} connects from {} instead of its \
