@@ -6,12 +6,12 @@ use crate::{
     options::ServiceOptions,
     table_list::TableList,
     task::{PublishedPort, Task},
+    task_config::{AssignedLabels, TaskConfig},
 };
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
 use serde::{Deserialize, Serialize, Serializer};
 use std::{
     borrow::Cow,
-    collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
     sync::Arc,
 };
@@ -41,7 +41,7 @@ pub struct AssignedTask {
     /// Name of its service.
     pub service_name: String,
     /// Labels of its service.
-    pub service_labels: BTreeMap<String, String>,
+    pub service_labels: AssignedLabels,
     /// Whether its service is removed, so that the labels are unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub service_removed: bool,
@@ -66,10 +66,9 @@ impl AssignedTask {
         AnonymousOwner::new(&self.task.service_id, label)
     }
 
-    /// How long it may take to serve, if its service's label says so.
-    pub fn start_timeout(&self) -> Option<std::time::Duration> {
-        let time = self.service_labels.get(shoal_labels::START_TIMEOUT)?;
-        shoal_labels::parse_time(shoal_labels::START_TIMEOUT, time).ok()
+    /// Its service's labels as typed settings.
+    pub fn config(&self) -> &TaskConfig {
+        self.service_labels.config()
     }
 
     /// What another node needs to fetch the image of the task's successor ahead of time.
@@ -77,7 +76,7 @@ impl AssignedTask {
         AssignedTask {
             task: task.with_current_spec(service).into_owned(),
             service_name: service.name().to_owned(),
-            service_labels: BTreeMap::new(),
+            service_labels: AssignedLabels::default(),
             service_removed: false,
             networks: Vec::new(),
             registry_auth: service.registry_auth.clone(),

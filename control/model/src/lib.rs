@@ -72,6 +72,7 @@ pub mod standby;
 mod state;
 mod table_list;
 mod task;
+mod task_config;
 mod templates;
 mod time;
 mod trace;
@@ -175,6 +176,7 @@ pub use table_list::{TableEntry, TableList};
 pub use task::{
     ContainerStatus, HostPort, MadeBy, PublishedPort, Task, TaskState, TaskStatus, TaskTimes,
 };
+pub use task_config::{AssignedLabels, TaskConfig};
 pub use time::Timestamp;
 pub use trace::{FlowTrace, TraceProtocol, TraceRequest, TraceStage};
 pub use trust::{PlainHealth, TableTrust, TrustError, TrustedSubnets};

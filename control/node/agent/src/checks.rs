@@ -86,7 +86,7 @@ impl CheckedTask<'_> {
             MadeBy::Rebalance | MadeBy::Update => (UPDATE_PATIENCE, false),
             MadeBy::Scale | MadeBy::Restart => return Ok(()),
         };
-        let limit = self.assigned.start_timeout().unwrap_or(patience);
+        let limit = self.assigned.config().start_timeout.unwrap_or(patience);
         let mut results = self.context.plane.own_check_results();
         let passed = results.wait_for(|all| {
             all.results

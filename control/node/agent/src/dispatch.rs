@@ -175,7 +175,7 @@ pub(crate) mod tests {
             own_volumes: Vec::new(),
             task,
             service_name: "web".into(),
-            service_labels: BTreeMap::new(),
+            service_labels: Default::default(),
             service_removed: false,
             networks: vec![],
         }

@@ -1,9 +1,8 @@
 //! Waits for the HTTP proxies' requests to a container before it is stopped, since many servers exit at their
 //! signal. A proxy closes each connection to a drained task as soon as it is idle.
 use crate::handshakes::read;
-use shoal_common::{durations, spawn_blocking};
-use shoal_labels::HTTP_DRAIN as LABEL;
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use shoal_common::spawn_blocking;
+use std::{net::IpAddr, time::Duration};
 use tokio::time::{Instant, sleep};
 
 /// Long downloads use it up, and so do WebSockets while other tasks serve.
@@ -11,11 +10,6 @@ pub(crate) const DEFAULT_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// As in `/proc/net/tcp`.
 const ESTABLISHED: &str = "01";
-
-/// How long a task of a service with these labels waits.
-pub(crate) fn limit(labels: &BTreeMap<String, String>) -> Duration {
-    labels.get(LABEL).and_then(|text| durations::read(text).ok()).unwrap_or(DEFAULT_LIMIT)
-}
 
 /// Waits until the network namespace of a process has no connection from a proxy.
 pub(crate) async fn wait_until_answered(
@@ -75,11 +69,5 @@ mod tests {
         drop(client);
         let answered = wait_until_answered(pid, || vec![proxy], 2 * PATIENCE);
         patiently("the closed connection is noticed", answered).await;
-    }
-
-    #[test]
-    fn the_label_sets_the_limit() {
-        let of = |text: &str| limit(&[(LABEL.to_owned(), text.to_owned())].into()).as_secs();
-        assert_eq!([of("2m"), of(" 0s"), limit(&BTreeMap::new()).as_secs()], [120, 0, 30]);
     }
 }

@@ -292,7 +292,7 @@ impl RunnerContext {
     /// What the exit of a container means if somebody else than its runner may have stopped it.
     fn judge_exit(&self, id: &str, order: &Order, stop: Stop) -> Stop {
         let Order::Assigned(assigned) = order else { return stop };
-        let may_finish = shoal_labels::is_on(&assigned.service_labels, shoal_labels::MAY_FINISH);
+        let may_finish = assigned.config().may_finish;
         match stop {
             _ if self.is_stopped_sharer(id) => Stop::NetworkLost,
             // Servers exit with 0 on their stop signal, and have to come back.

@@ -17,7 +17,6 @@ use history::History;
 use hyper::{HeaderMap, Response, body::Bytes};
 use parking_lot::Mutex;
 use shoal_common::{boxed, spawn};
-use shoal_labels::METRICS;
 use shoal_model::{
     AssignedTask, NodeAssignment, NodeHealth, Timestamp,
     scrapes::{FailingScrape, MetricsEndpoint},
@@ -104,5 +103,5 @@ fn endpoint_of(assigned: &AssignedTask) -> Option<MetricsEndpoint> {
     if !assigned.task.is_wanted() {
         return None;
     }
-    assigned.service_labels.get(METRICS)?.parse().ok()
+    assigned.config().metrics.clone()
 }

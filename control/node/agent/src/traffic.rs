@@ -5,7 +5,7 @@ mod calls;
 use crate::{bans::is_of_earlier_version, container::task_of, runner::RunnerContext};
 use prost::Message as _;
 use shoal_common::{Backoff, tick};
-use shoal_model::{NodeAssignment, SCALE_CPU_LABEL};
+use shoal_model::NodeAssignment;
 use shoal_network::SleeperWatch;
 use shoal_routes::{ServiceTraffic, Traffic};
 use shoal_rpc::{MAX_TRAFFIC_REPORT, TrafficReport, dispatcher_client::DispatcherClient};
@@ -173,7 +173,7 @@ async fn measure_cpu(
 
 fn measured_tasks(assignment: Option<&NodeAssignment>) -> BTreeSet<String> {
     let tasks = assignment.into_iter().flat_map(|assignment| &assignment.tasks);
-    let tasks = tasks.filter(|one| one.service_labels.contains_key(SCALE_CPU_LABEL));
+    let tasks = tasks.filter(|one| one.config().scales_by_cpu);
     tasks.filter(|one| one.task.is_wanted()).map(|one| one.task.id.clone()).collect()
 }
 

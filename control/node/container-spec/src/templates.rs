@@ -12,7 +12,7 @@ pub fn task_context(assigned: &AssignedTask, node_id: &str, node: &NodeDescripti
     Context {
         service_id: task.service_id.clone(),
         service_name: assigned.service_name.clone(),
-        service_labels: assigned.service_labels.clone(),
+        service_labels: (*assigned.service_labels).clone(),
         node_id: node_id.to_owned(),
         node_hostname: node.hostname.clone(),
         node_os: node.os.clone(),

@@ -3,9 +3,7 @@
 //! The table has only tasks on the cluster's networks. The others are on the node's bridge, where they
 //! have neighbours and may publish ports.
 use crate::tables::Endpoints;
-use shoal_model::{
-    AssignedTask, NodeTable, ServiceOptions, TableService, TableTask, option_labels,
-};
+use shoal_model::{AssignedTask, NodeTable, ServiceOptions, TableService, TableTask};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// For each such task's ID, its service with only the policy and that task.
@@ -53,7 +51,7 @@ impl UnlistedTasks {
 
 fn service_of(assigned: &AssignedTask) -> TableService {
     let ServiceOptions { allow_from, limited, watches_callers, stack, .. } =
-        ServiceOptions::from_accepted_labels(&option_labels(&assigned.service_labels));
+        assigned.config().traffic.clone();
     let task = &assigned.task;
     let tasks = task.node_id.iter().map(|node| TableTask {
         id: task.id.clone(),

@@ -2,7 +2,6 @@
 use super::RunnerContext;
 use crate::failure::Failure;
 use shoal_containers::{ContainerInfo, ContainerSpec, Mount, add_image_volumes};
-use shoal_labels::Anonymous;
 use shoal_model::{
     AssignedTask,
     backups::{MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES},
@@ -16,7 +15,7 @@ impl RunnerContext {
         assigned: &AssignedTask,
         spec: &mut ContainerSpec,
     ) -> Result<(), Failure> {
-        if !Anonymous::Keep.is_in(&assigned.service_labels) {
+        if !assigned.config().keeps_anonymous_volumes {
             return Ok(());
         }
         let image = self.images.find(&spec.image).await?;

@@ -111,9 +111,10 @@ impl RunnerContext {
         if let Some(pid) = self.runtime.inspect(container).ok().and_then(|c| c.pid) {
             handshakes::wait_until_complete(pid, round_trip).await;
             let limit = match &*orders.borrow() {
-                Order::Assigned(assigned) => requests::limit(&assigned.service_labels),
-                Order::Remove => requests::DEFAULT_LIMIT,
+                Order::Assigned(assigned) => assigned.config().drain,
+                Order::Remove => None,
             };
+            let limit = limit.unwrap_or(requests::DEFAULT_LIMIT);
             let of_routes =
                 requests::wait_until_answered(pid, || self.plane.proxy_addresses(), limit);
             let of_services = crate::callers::wait_until_answered(self, task, limit);

@@ -112,7 +112,7 @@ impl RunnerContext {
             ..ServiceLabels::default()
         };
         readiness.expectation = task.expectation.as_deref().cloned().unwrap_or_default();
-        readiness.timeout = assigned.start_timeout();
+        readiness.timeout = assigned.config().start_timeout;
         let is_exempt = task.job_iteration.is_some() || readiness.timeout == Some(Duration::ZERO);
         readiness.ports = task_ports(&service, !self.plane.proxy_addresses().is_empty());
         readiness.ports.truncate(if is_exempt { 0 } else { MAX_AWAITED_PORTS });

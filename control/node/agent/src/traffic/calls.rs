@@ -3,7 +3,7 @@ use super::Assignments;
 use crate::runner::RunnerContext;
 use anyhow::Context as _;
 use shoal_common::tick;
-use shoal_model::{CallReport, NodeAssignment, VERIFY_LABEL};
+use shoal_model::{CallReport, NodeAssignment};
 use shoal_network::CallObserver;
 use shoal_rpc::{MAX_TRAFFIC_REPORT, TrafficReport};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -63,9 +63,8 @@ async fn read(
 
 fn verified_tasks(assignment: Option<&NodeAssignment>) -> BTreeSet<String> {
     let tasks = assignment.into_iter().flat_map(|assignment| &assignment.tasks);
-    let verified = tasks.filter(|assigned| {
-        assigned.task.is_wanted() && shoal_labels::is_on(&assigned.service_labels, VERIFY_LABEL)
-    });
+    let verified =
+        tasks.filter(|assigned| assigned.task.is_wanted() && assigned.config().is_verified);
     verified.map(|assigned| assigned.task.id.clone()).collect()
 }
 

@@ -41,7 +41,7 @@ impl Plane {
         lists.retain(|task, _| desired.local.contains_key(task));
         for assigned in tasks.iter().filter(|assigned| !assigned.service_removed) {
             let task = assigned.task.id.clone();
-            match ClientPolicy::parse(&assigned.service_labels) {
+            match ClientPolicy::parse(&*assigned.service_labels) {
                 Ok(policy) if policy.is_open() => lists.remove(&task),
                 Ok(policy) => lists.insert(task, policy),
                 // Only a manager of a later version accepts such a label.

@@ -36,7 +36,7 @@ impl Plane {
     ) -> Result<Vec<NetworkRequest>, NetworkError> {
         let desired = self.desired.lock();
         let networks = assigned.networks.iter().filter(|network| network.is_node_local());
-        let fixed = FixedAddresses::of(Some(&assigned.service_labels));
+        let fixed = FixedAddresses::of(Some(&*assigned.service_labels));
         let requests = networks.map(|network| {
             let defined = define_node_local(&local_network(network), &desired.configurations)?;
             Ok(NetworkRequest {
