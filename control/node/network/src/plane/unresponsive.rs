@@ -68,7 +68,7 @@ impl Plane {
                             }
                             desired.unresponsive.clone_from(&unresponsive);
                         }
-                        self.request_update();
+                        self.request_table_update();
                         known = unresponsive;
                         sleep_until(pace.handle_change(Instant::now())).await;
                     }
@@ -116,7 +116,7 @@ impl Plane {
         };
         if changed {
             // The load balancer's table leaves the lost tasks out.
-            self.request_update();
+            self.request_table_update();
         }
         if gone.is_empty() {
             return;
