@@ -50,6 +50,7 @@ pub(crate) async fn dispatch(
     let mut applied = crate::saved::load_assignment(&file);
     let mut saved = SavedAssignment::new(file);
     let mut last_activity = Instant::now();
+    let mut expects_containers = false;
     loop {
         while running.try_join_next().is_some() {}
         // A runner that is still removing its task stays in the map, so that no second one is
@@ -68,6 +69,11 @@ pub(crate) async fn dispatch(
             context.plane.set_table(assignment.generation, &assignment.table);
             context.forget_unassigned(&assignment);
             let wanted = assignment.tasks.iter().filter(|assigned| assigned.task.is_wanted());
+            if !expects_containers && wanted.clone().any(|assigned| !assigned.networks.is_empty()) {
+                expects_containers = true;
+                let plane = Arc::clone(&context.plane);
+                running.spawn(boxed(async move { plane.prepare_for_containers().await }));
+            }
             *context.wanted.lock() = wanted.map(|assigned| assigned.task.id.clone()).collect();
             let with_service = assignment.tasks.iter().filter(|assigned| !assigned.service_removed);
             *context.with_service.lock() =

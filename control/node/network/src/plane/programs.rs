@@ -18,6 +18,15 @@ pub(super) struct LoadFailure {
 }
 
 impl Plane {
+    /// Loads the programs for containers ahead of time, so that the kernel verifies them while the
+    /// first task's image is fetched.
+    #[shoal_common::boxed]
+    pub async fn prepare_for_containers(&self) {
+        self.opened().await;
+        // The error is logged, and the task reports it when it needs its network.
+        let _ = self.load_programs(ProgramGroup::Containers).await;
+    }
+
     /// Loads a group if it is missing. Tables are still applied while the kernel verifies it.
     pub(super) async fn load_programs(&self, group: ProgramGroup) -> Result<()> {
         if self.with_lb(|lb| Ok(lb.has_group(group)))? {
