@@ -18,6 +18,12 @@ pub const SECOND_VIPS_OPTION: &str = "second-vips";
 /// The results of one node's tasks, by task ID.
 pub type NodeResults = BTreeMap<String, TaskResults>;
 
+/// Whether a task passes each of Traefik's checks, by the check's ID. Only the proxies apply them.
+pub type RouteResults = BTreeMap<String, bool>;
+
+/// Traefik's checks that a node runs for one task. The proxies run any further ones.
+pub const MAX_ROUTE_CHECKS: usize = 16;
+
 /// Orders one node's results, which arrive on several paths. Nodes of 0.5.0 always have the default.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct ResultVersion(pub u64);
@@ -48,6 +54,9 @@ pub struct TaskResults {
     pub main: CheckResult,
     /// Of [`CheckKind::Second`].
     pub second: CheckResult,
+    /// Of Traefik's checks.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub routes: RouteResults,
 }
 
 /// Which names a checked task may serve.
@@ -138,12 +147,14 @@ impl std::fmt::Display for CheckResult {
 }
 
 /// What the results mean for a task in one node's table.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Admission {
     /// Whether it gets no traffic through the service's VIPs, ports and routes.
     pub is_withdrawn: bool,
     /// Whether the second name leads to it.
     pub serves_second_name: bool,
+    /// Its node's current results of Traefik's checks.
+    pub routes: RouteResults,
 }
 
 /// A problem with a service's checks, as one node sees it.

@@ -13,7 +13,7 @@ mod search;
 mod session;
 
 pub(crate) use departure::{Departure, Departures};
-pub(crate) use dialer::{Dialer, Host, Io, Sender, Target};
+pub(crate) use dialer::{Dialer, Host, Io, Sender, Target, tls_connector};
 pub(crate) use peer::{Lease, Peer};
 pub(crate) use pool::{Peers, Pool, Server, stable_hash};
 pub(crate) use search::{Retry, Search, Source};

@@ -25,7 +25,7 @@ mod warnings;
 pub use files::check_config;
 pub use own::check_own_labels;
 pub use owners::{HostError, check_hosts};
-pub use ports::{TaskPort, task_ports};
+pub use ports::{TaskCheck, TaskPort, task_checks, task_ports};
 pub use reach::{Reach, host_name};
 pub use remains::check_changed_rules;
 pub use services::{ServiceLabels, ServiceNetwork};

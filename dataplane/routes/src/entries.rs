@@ -72,6 +72,9 @@ pub struct ServiceTasks {
     /// Ids of those on nodes that do not answer, while others serve. Requests do not wait for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
+    /// Whether tasks pass Traefik's checks on their own nodes, by task and then by [`crate::TaskCheck::id`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub checked: BTreeMap<String, BTreeMap<String, bool>>,
     /// Ids of the tasks that get a route's requests first.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub preferred: BTreeSet<String>,

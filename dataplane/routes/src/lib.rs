@@ -28,7 +28,8 @@ pub use compile::{
     HostError, ServiceLabels, ServiceNetwork, check_hosts, check_own_labels, compile, compile_with,
 };
 pub use compile::{
-    Reach, TaskPort, check_changed_rules, check_config, host_name, label_warnings, task_ports,
+    Reach, TaskCheck, TaskPort, check_changed_rules, check_config, host_name, label_warnings,
+    task_checks, task_ports,
 };
 pub use containers::*;
 pub use document::{DocumentError, read_document};

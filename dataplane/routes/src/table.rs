@@ -2,7 +2,7 @@
 use crate::{RequestOptions, RoutedContainer};
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 /// All routes.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -31,6 +31,20 @@ pub struct RouteTable {
     /// What exclusive hosts would forbid, once for each origin and owner.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub taken_hosts: Vec<TakenHost>,
+}
+
+impl RouteTable {
+    /// The IDs of the services whose labels ask for a check of their tasks.
+    pub fn checked_services(&self) -> impl Iterator<Item = &String> {
+        let pools = self
+            .pools
+            .iter()
+            .filter(|(name, pool)| pool.health_check.is_some() && !name.ends_with("@file"));
+        pools.flat_map(|(_, pool)| &pool.servers).filter_map(|server| match server {
+            Server::Tasks { service, .. } => Some(service),
+            Server::Outside { .. } => None,
+        })
+    }
 }
 
 /// A route for a host of another stack, which does not share it.
@@ -144,7 +158,7 @@ pub struct Pool {
     pub own_host: Option<String>,
     /// The cookie that keeps a client at its task.
     pub sticky: Option<Cookie>,
-    /// The proxy's own check of each server.
+    /// The check of each server.
     pub health_check: Option<HealthCheck>,
     /// Whether their certificates go unchecked. `None`: as the settings say.
     pub skips_verify: Option<bool>,
@@ -195,7 +209,7 @@ pub struct Cookie {
     pub attributes: String,
 }
 
-/// Requests by which the proxy checks a server.
+/// Requests that check a server.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthCheck {
@@ -221,7 +235,7 @@ pub struct HealthCheck {
     pub tcp: Option<TcpCheck>,
 }
 
-/// A connection by which the proxy checks a server.
+/// A connection that checks a server.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TcpCheck {
@@ -234,6 +248,21 @@ pub struct TcpCheck {
 }
 
 impl HealthCheck {
+    /// For this long, a new server that has never passed is checked often. With its usual interval,
+    /// all tasks of an update might count as failing.
+    pub const START: Duration = Duration::from_secs(60);
+    /// That interval, and the shortest of all.
+    const OFTEN: Duration = Duration::from_millis(250);
+
+    /// The time until the next check.
+    pub fn pause(&self, is_starting: bool, is_failing: bool) -> Duration {
+        if is_starting {
+            return Self::OFTEN;
+        }
+        let interval = self.failing_interval_ms.filter(|_| is_failing).unwrap_or(self.interval_ms);
+        Duration::from_millis(interval).max(Self::OFTEN)
+    }
+
     /// Whether an answer with this status passes.
     pub fn accepts(&self, status: u16) -> bool {
         self.status.map_or((200..400).contains(&status), |wanted| wanted == status)

@@ -39,6 +39,7 @@ fn table(state: &State, service: &Service) -> NodeTable {
             task.admission = Admission {
                 is_withdrawn: serving != Some(Serving::Ready),
                 serves_second_name: serving == Some(Serving::SecondName),
+                ..Admission::default()
             };
         }
     }

@@ -9,9 +9,9 @@ mod messages;
 mod pace;
 mod pages;
 mod peers;
-mod probe;
 mod relay;
 mod relay_client;
+mod routes;
 mod sources;
 mod tunnel;
 
@@ -20,6 +20,7 @@ pub(crate) use relay::ResultRelay;
 
 use crate::{
     failure::Failure,
+    prober::Prober,
     readiness::INHERITED,
     runner::{Order, RunnerContext},
 };
@@ -56,19 +57,30 @@ impl RunnerContext {
 
 impl CheckedTask<'_> {
     /// Runs until it is dropped. The last results then stay, for the next daemon.
-    pub(crate) async fn run(&self, mut orders: watch::Receiver<Order>) -> Infallible {
-        loop {
-            let checks = ordered_checks(&orders.borrow_and_update());
-            let changed = async {
-                // An error means that the daemon is ending.
-                if orders.wait_for(|order| ordered_checks(order) != checks).await.is_err() {
-                    pending::<()>().await;
+    pub(crate) async fn run(&self, orders: watch::Receiver<Order>) -> Infallible {
+        let mut of_readiness = orders.clone();
+        let mut of_routes = orders;
+        let readiness = async {
+            loop {
+                let checks = ordered_checks(&of_readiness.borrow_and_update());
+                tokio::select! {
+                    () = changed(&mut of_readiness, |order| ordered_checks(order) != checks) => {}
+                    never = self.run_checks(checks.as_ref()) => break never,
                 }
-            };
-            tokio::select! {
-                () = changed => {}
-                never = self.run_checks(checks.as_ref()) => match never {},
             }
+        };
+        let routes = async {
+            loop {
+                let checks = routes::ordered_checks(&of_routes.borrow_and_update());
+                tokio::select! {
+                    () = changed(&mut of_routes, |order| routes::ordered_checks(order) != checks) => {}
+                    never = self.run_route_checks(&checks) => break never,
+                }
+            }
+        };
+        tokio::select! {
+            never = readiness => never,
+            never = routes => never,
         }
     }
 
@@ -76,7 +88,7 @@ impl CheckedTask<'_> {
     /// never can. Whether an update does is up to its verification.
     pub(crate) async fn wait_until_ready(&self) -> Result<(), Failure> {
         let task = &self.assigned.task;
-        let Some(checks) = checks_of(self.assigned) else { return Ok(()) };
+        let Some(checks) = &self.assigned.config().traffic.checks else { return Ok(()) };
         if checks.is_single && checks.second.is_none() {
             return Ok(());
         }
@@ -110,11 +122,18 @@ impl CheckedTask<'_> {
         &self.assigned.task.id
     }
 
+    fn prober(&self) -> Prober<'_> {
+        Prober { context: self.context, task: self.id(), container: self.container }
+    }
+
     /// The two checks run independently, so that one cannot delay the other.
     async fn run_checks(&self, checks: Option<&Checks>) -> Infallible {
         let plane = &self.context.plane;
         let Some(checks) = checks else {
-            plane.forget_check_results(self.id());
+            plane.change_check_results(self.id(), |results| {
+                results.main = CheckResult::Unknown;
+                results.second = CheckResult::Unknown;
+            });
             self.context.reports.set_readiness(self.id(), None);
             return pending().await;
         };
@@ -138,7 +157,7 @@ impl CheckedTask<'_> {
         let mut unserved = self.context.plane.unserved_services();
         loop {
             let started = Instant::now();
-            let result = timeout(checks.timeout, self.probe(probe)).await;
+            let result = timeout(checks.timeout, self.prober().readiness(probe)).await;
             let result =
                 damping.handle_result(result.unwrap_or(CheckResult::TimedOut), began.elapsed());
             if published.replace(result) != Some(result) {
@@ -192,14 +211,17 @@ impl CheckedTask<'_> {
     }
 }
 
-fn ordered_checks(order: &Order) -> Option<Checks> {
-    match order {
-        Order::Assigned(assigned) => checks_of(assigned),
-        Order::Remove => None,
+async fn changed(orders: &mut watch::Receiver<Order>, differs: impl FnMut(&Order) -> bool) {
+    // An error means that the daemon is ending.
+    if orders.wait_for(differs).await.is_err() {
+        pending::<()>().await;
     }
 }
 
 /// A check that only a later version can read gets no result, so the task stays withdrawn.
-fn checks_of(assigned: &AssignedTask) -> Option<Checks> {
-    Checks::parse(&|name| assigned.service_labels.get(name).map(String::as_str)).ok()?
+fn ordered_checks(order: &Order) -> Option<Checks> {
+    match order {
+        Order::Assigned(assigned) => assigned.config().traffic.checks.as_deref().cloned(),
+        Order::Remove => None,
+    }
 }

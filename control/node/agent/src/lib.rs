@@ -32,6 +32,7 @@ mod node;
 mod oom_kills;
 mod owner_watch;
 mod paths;
+mod prober;
 mod pulse;
 mod readiness;
 mod removed;

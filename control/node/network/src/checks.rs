@@ -41,6 +41,9 @@ pub(crate) struct KnownResults {
     /// The nodes whose changes arrive. The results of the others may be stale.
     #[serde(skip)]
     current: BTreeSet<String>,
+    /// IDs of the services for which this node's proxy applies Traefik's checks.
+    #[serde(skip)]
+    pub(crate) routed: BTreeSet<String>,
 }
 
 impl KnownResults {
@@ -98,10 +101,19 @@ impl KnownResults {
                     task.admission = Admission {
                         is_withdrawn: !admitted.contains(&task.id),
                         serves_second_name: self.of_task(task).second.has_passed(),
+                        ..Admission::default()
                     };
                 }
                 applied.services.set(&service.id, Some(next));
             }
+        }
+        for id in &self.routed {
+            let Some(mut service) = applied.services.get(id).cloned() else { continue };
+            for task in &mut service.tasks {
+                let current = self.is_current(task).then(|| self.of_task(task).routes);
+                task.admission.routes = current.unwrap_or_default();
+            }
+            applied.services.set(id, Some(service));
         }
         applied
     }
@@ -139,7 +151,7 @@ impl KnownResults {
             });
         }
         report(Fault::CheckUnstable, &|task| {
-            let TaskResults { main, second } = self.of_task(task);
+            let TaskResults { main, second, .. } = self.of_task(task);
             let mut both = [main, second].into_iter();
             both.find(|result| matches!(result, CheckResult::TimedOut | CheckResult::Flapping))
         });

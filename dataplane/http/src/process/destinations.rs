@@ -102,6 +102,7 @@ fn plan(mesh: &Mesh, id: &str, at: &Destination, old: &Snapshot) -> DestinationP
                 service: Some(service.clone()),
                 preferred_below: if own.preferred.contains(task) { tasks.spill_limit() } else { 0 },
                 cookie: String::new(),
+                is_withdrawn: false,
                 check: None,
             }
         });

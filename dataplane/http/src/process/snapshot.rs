@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use shoal_routes::{
     Backends, Cookie, Entries, Entry, Fronts, Matcher, Mesh, MeshService, Middleware, Pool,
-    RequestOptions, RouteTable, Router, Scheme, Server, ServiceTasks, Settings, Share, TcpRouter,
-    TcpTls,
+    RequestOptions, RouteTable, Router, Scheme, Server, ServiceTasks, Settings, Share, TaskCheck,
+    TcpRouter, TcpTls,
 };
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -153,11 +153,17 @@ pub(crate) struct Member {
     pub(crate) preferred_below: u32,
     /// The value of the cookie that names it, which is the same on all nodes and tells no address.
     pub(crate) cookie: String,
+    /// Whether it fails the pool's check on its own node.
+    pub(crate) is_withdrawn: bool,
+    /// The proxy's own check, if no node reports a result.
     pub(crate) check: Option<Arc<Check>>,
 }
 
 impl Member {
     pub(crate) fn health(&self) -> Health {
+        if self.is_withdrawn {
+            return Health::Failing;
+        }
         self.check.as_ref().map_or(Health::Good, |check| check.health())
     }
 }
@@ -346,6 +352,7 @@ impl Builder {
         let (mut hosts, mut is_changing, mut first) = (Vec::new(), false, None);
         let mut preferred: HashMap<&str, u32> = HashMap::new();
         let mut has_affinity = false;
+        let mut reported: HashMap<(&str, u16), bool> = HashMap::new();
         for server in &pool.servers {
             match server {
                 Server::Outside { host, port } => {
@@ -356,6 +363,12 @@ impl Builder {
                     is_changing |= tasks.is_none_or(|t| t.is_some_and(|tasks| tasks.is_changing));
                     let Some(tasks) = tasks.flatten() else { continue };
                     has_affinity |= tasks.has_affinity;
+                    if let Some(check) = pool.health_check.clone() {
+                        let id = TaskCheck { port: *port, scheme: pool.scheme, check }.id();
+                        reported.extend(tasks.checked.iter().filter_map(|(task, results)| {
+                            Some(((task.as_str(), *port), *results.get(&id)?))
+                        }));
+                    }
                     let service = Arc::new(Service {
                         id: service.clone(),
                         name: tasks.name.clone(),
@@ -383,6 +396,10 @@ impl Builder {
                 Host::Task(id, _) => preferred.get(id.as_str()).copied().unwrap_or(0),
                 Host::Outside(_) => 0,
             };
+            let passes = match &host {
+                Host::Task(id, _) => reported.get(&(id.as_str(), port)).copied(),
+                Host::Outside(_) => None,
+            };
             let cookie = pool.sticky.as_ref().map(|_| cookie(&host, port)).unwrap_or_default();
             let skips_verification = pool.skips_verify.unwrap_or(settings.insecure_skip_verify)
                 && pool.scheme == Scheme::Https;
@@ -393,11 +410,19 @@ impl Builder {
                 skips_verification,
                 has_small_window: false,
             });
-            let check = pool.health_check.as_ref().map(|wanted| match checks.get(&target) {
+            let wanted = pool.health_check.as_ref().filter(|_| passes.is_none());
+            let check = wanted.map(|wanted| match checks.get(&target) {
                 Some(check) if check.wanted == *wanted => Arc::clone(check),
                 _ => Arc::new(Check::new(wanted.clone(), &target)),
             });
-            Member { target, service, preferred_below, cookie, check }
+            Member {
+                target,
+                service,
+                preferred_below,
+                cookie,
+                is_withdrawn: passes == Some(false),
+                check,
+            }
         });
         PoolPlan {
             name: name.to_owned(),

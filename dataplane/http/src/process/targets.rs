@@ -56,6 +56,7 @@ mod tests {
             service: None,
             preferred_below: 0,
             cookie: String::new(),
+            is_withdrawn: false,
             check: None,
         };
         Arc::new(PoolPlan { members: ports.iter().map(member).collect(), ..PoolPlan::default() })

@@ -88,6 +88,13 @@ impl Target {
         name
     }
 
+    pub(crate) fn server_name(&self) -> io::Result<ServerName<'static>> {
+        match self.address() {
+            Ok(address) => Ok(address.into()),
+            Err(name) => ServerName::try_from(name.to_owned()).map_err(io::Error::other),
+        }
+    }
+
     /// Its address, or else its name.
     fn address(&self) -> Result<IpAddr, &str> {
         match &self.host {
@@ -133,11 +140,12 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     pub(crate) fn new(shared: &'static Shared) -> Dialer {
-        Dialer::with(shared.name_server, shared.roots.clone())
-    }
-
-    pub(crate) fn with(name_server: SocketAddr, roots: Arc<rustls::RootCertStore>) -> Dialer {
-        Dialer { name_server, roots, resolver: OnceCell::new(), tls: Default::default() }
+        Dialer {
+            name_server: shared.name_server,
+            roots: shared.roots.clone(),
+            resolver: OnceCell::new(),
+            tls: Default::default(),
+        }
     }
 
     /// With a caller, the connection comes from its namespace. The error `QuotaExceeded` then means that
@@ -186,10 +194,7 @@ impl Dialer {
         let permit = permit.transpose()?;
         let stream = self.tcp(target, caller).await?;
         let (stream, is_http2): (Box<dyn Io>, _) = if target.is_tls() {
-            let name = match target.address() {
-                Ok(address) => address.into(),
-                Err(name) => ServerName::try_from(name.to_owned()).map_err(io::Error::other)?,
-            };
+            let name = target.server_name()?;
             let connector = self.connector(target.skips_verification, needs_http1);
             let stream = Box::pin(connector.connect(name, stream)).await.map_err(with_remedy)?;
             let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
@@ -237,28 +242,35 @@ impl Dialer {
         Ok(addresses)
     }
 
-    fn connector(&self, skips_verification: bool, needs_http1: bool) -> &TlsConnector {
-        self.tls[usize::from(skips_verification)][usize::from(needs_http1)].get_or_init(|| {
-            let mut provider = default_provider();
-            if skips_verification {
-                provider.cipher_suites.extend(cbc::suites());
-            }
-            let provider = Arc::new(provider);
-            let builder = ClientConfig::builder_with_provider(provider.clone())
-                .with_safe_default_protocol_versions()
-                .expect("ring has ciphers for them");
-            let builder = if skips_verification {
-                let verifier = AnyServer { provider };
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
-            } else {
-                builder.with_root_certificates(self.roots.clone())
-            };
-            let mut config = builder.with_no_client_auth();
-            let protocols = [b"h2".to_vec(), b"http/1.1".to_vec()];
-            config.alpn_protocols = protocols[usize::from(needs_http1)..].to_vec();
-            Arc::new(config).into()
-        })
+    pub(crate) fn connector(&self, skips_verification: bool, needs_http1: bool) -> &TlsConnector {
+        self.tls[usize::from(skips_verification)][usize::from(needs_http1)]
+            .get_or_init(|| tls_connector(&self.roots, skips_verification, needs_http1))
     }
+}
+
+pub(crate) fn tls_connector(
+    roots: &Arc<rustls::RootCertStore>,
+    skips_verification: bool,
+    needs_http1: bool,
+) -> TlsConnector {
+    let mut provider = default_provider();
+    if skips_verification {
+        provider.cipher_suites.extend(cbc::suites());
+    }
+    let provider = Arc::new(provider);
+    let builder = ClientConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .expect("ring has ciphers for them");
+    let builder = if skips_verification {
+        let verifier = AnyServer { provider };
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+    } else {
+        builder.with_root_certificates(Arc::clone(roots))
+    };
+    let mut config = builder.with_no_client_auth();
+    let protocols = [b"h2".to_vec(), b"http/1.1".to_vec()];
+    config.alpn_protocols = protocols[usize::from(needs_http1)..].to_vec();
+    Arc::new(config).into()
 }
 
 /// Adds to a failed handshake what an operator can do about it.

@@ -165,6 +165,29 @@ async fn a_task_that_fails_fast_gets_few_requests() {
 }
 
 #[tokio::test]
+async fn the_result_from_a_tasks_node_replaces_the_proxys_own_check() {
+    let task = Task::new().await;
+    let mut f = Fixture::new(&[&task]).await;
+    // The proxy's own check would never pass.
+    let check = HealthCheck { status: Some(418), timeout_ms: 9000, ..HealthCheck::default() };
+    let pool = f.pool("app");
+    pool.health_check = Some(check.clone());
+    let Server::Tasks { service, port } = pool.servers[0].clone() else {
+        panic!("the fixture's pool has tasks")
+    };
+    let id = TaskCheck { port, scheme: pool.scheme, check }.id();
+    f.send().await;
+    let mut client = Client::one(f.at).await;
+    for (passes, status) in [(Some(true), 200), (Some(false), 503), (Some(true), 200), (None, 503)]
+    {
+        let results = passes.map(|passes| (id.clone(), passes)).into_iter().collect();
+        f.backends.get_mut(&service).unwrap().checked = [(task.id(), results)].into();
+        f.proxy.set_backends(f.backends.clone()).await;
+        assert_eq!(client.ask("GET app/", &[]).await.status, status, "{passes:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_task_that_fails_the_health_check_gets_nothing_also_after_a_change_of_routes() {
     let tasks = [Task::new().await, Task::new().await];
     tasks[1].counts.status.store(404, SeqCst);

@@ -7,7 +7,7 @@ use http::{Method, Uri, uri::Authority};
 const CHECK_INTERVAL_MS: u64 = 30_000;
 /// Traefik's time for the answer to one.
 const CHECK_TIMEOUT_MS: u64 = 5_000;
-/// Health checks are at least this far apart, since every node makes them.
+/// Health checks are at least this far apart.
 const MIN_CHECK_INTERVAL_MS: u64 = 100;
 
 /// A URL whose host has been looked up.
@@ -132,13 +132,22 @@ pub(super) fn tcp(
     fields.allow_off(&["loadbalancer.server.tls"]);
     let of_transport = fields.get("loadbalancer.serverstransport", of_transport).flatten();
     let proxy_protocol = proxy_protocol(fields, "loadbalancer.proxyprotocol").or(of_transport);
-    let health_check = fields.is_on("loadbalancer.healthcheck").then(|| {
+    let health_check = tcp_check(fields, proxy_protocol);
+    fields.finish().map(|()| Pool { servers, health_check, proxy_protocol, ..Pool::default() })
+}
+
+pub(super) fn tcp_check(fields: &Fields, proxy_protocol: Option<u8>) -> Option<HealthCheck> {
+    fields.is_on("loadbalancer.healthcheck").then(|| {
         let [send, expect] = ["send", "expect"].map(|name| {
             fields.raw(&format!("loadbalancer.healthcheck.{name}")).unwrap_or_default().to_owned()
         });
         HealthCheck { tcp: Some(TcpCheck { proxy_protocol, send, expect }), ..any_check(fields) }
-    });
-    fields.finish().map(|()| Pool { servers, health_check, proxy_protocol, ..Pool::default() })
+    })
+}
+
+/// FNV-1a, which is the same in every version.
+pub(super) fn short_hash(text: &str) -> u32 {
+    text.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
 /// The version of the PROXY protocol that the keys below `key` ask for.
@@ -208,9 +217,8 @@ fn cookie(fields: &Fields, kind: &str) -> Option<Cookie> {
         fields.flag(&key("secure")).then(|| "; Secure".to_owned()),
         same_site.map(|value| format!("; SameSite={value}")),
     ];
-    // Pools of one host need different names, which tell clients nothing. This is FNV-1a.
-    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    let usual = || format!("_{:05x}", fields.name.bytes().fold(0x811c_9dc5, step) >> 12);
+    // Pools of one host need different names, which tell clients nothing.
+    let usual = || format!("_{:05x}", short_hash(&fields.name) >> 12);
     let attributes = attributes.into_iter().flatten().collect();
     Some(Cookie { name: name.unwrap_or_else(usual), attributes })
 }

@@ -14,8 +14,35 @@ pub struct TaskPort {
     pub port: u16,
     /// Whether a proxy of the cluster sends requests there. Many other ports are named and never used.
     pub is_routed: bool,
-    /// Traefik's check, and what the port speaks.
-    pub check: Option<(HealthCheck, Scheme)>,
+    /// Traefik's check.
+    pub check: Option<TaskCheck>,
+}
+
+/// Traefik's check of one port of a service's tasks.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TaskCheck {
+    /// The port to which requests go. The check may name another one.
+    pub port: u16,
+    /// What the port speaks.
+    pub scheme: Scheme,
+    /// The check.
+    pub check: HealthCheck,
+}
+
+impl TaskCheck {
+    /// Names the check in the results of a task's node. If a proxy's version computes another ID,
+    /// it finds no result and checks the task itself.
+    pub fn id(&self) -> String {
+        let text = serde_json::to_string(&(self.port, self.scheme, &self.check))
+            .expect("a check has only plain values");
+        format!("{:08x}", pools::short_hash(&text))
+    }
+}
+
+/// The checks that a service's labels ask of its own tasks.
+pub fn task_checks(service: &ServiceLabels<'_>) -> Vec<TaskCheck> {
+    let routed = of_traefik(service, true).into_iter().filter(|port| port.is_routed);
+    routed.filter_map(|port| port.check).collect()
 }
 
 /// Each port once, the routed ones first. `has_proxy`: whether the proxy for routes is on.
@@ -31,6 +58,10 @@ pub fn task_ports(service: &ServiceLabels<'_>, has_proxy: bool) -> Vec<TaskPort>
     let of_mesh = RequestOptions::read(labels()).unwrap_or_default().ports;
     all.extend(of_mesh.into_iter().map(|port| plain(port, true)));
     all.extend(published.iter().map(|port| plain(*port, false)));
+    // A start waits only for HTTP checks, because some servers log connections that say nothing.
+    for port in &mut all {
+        port.check.take_if(|own| own.check.tcp.is_some());
+    }
     all.sort_by_key(|one| (one.port, !one.is_routed, one.check.is_none()));
     all.dedup_by_key(|one| one.port);
     all.sort_by_key(|one| !one.is_routed);
@@ -49,8 +80,16 @@ fn of_traefik(service: &ServiceLabels<'_>, has_proxy: bool) -> Vec<TaskPort> {
             let is_used =
                 source.all(routers).any(|router| router.text("service").is_none_or(is_named));
             let scheme = pool.get("loadbalancer.server.scheme", values::scheme).unwrap_or_default();
-            let check = pools::health_check(pool, scheme).filter(|_| kind == Kind::Pool);
-            let check = check.map(|check| (check, scheme));
+            let check = if kind == Kind::Pool {
+                pools::health_check(pool, scheme)
+            } else {
+                pools::tcp_check(pool, pools::proxy_protocol(pool, "loadbalancer.proxyprotocol"))
+            };
+            // A transport may add the PROXY protocol, and only the proxies know the transports.
+            let has_transport =
+                kind == Kind::TcpPool && pool.text("loadbalancer.serverstransport").is_some();
+            let check =
+                check.filter(|_| !has_transport).map(|check| TaskCheck { port, scheme, check });
             all.push(TaskPort { port, is_routed: has_proxy && has_routers && is_used, check });
         }
     }

@@ -3,12 +3,12 @@
 //! A reader is only a position in that order. So memory grows with the nodes and not with their
 //! pairs, and a slow reader skips to the latest reports.
 use super::messages::{Changes, LinkError, Relayed};
-use shoal_model::checks::ResultReport;
+use shoal_model::checks::{MAX_ROUTE_CHECKS, ResultReport};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// A report beyond these limits ends its sender's link, so that it cannot end the readers' links.
 const MAX_TASKS: usize = 10_000;
-const MAX_TASK_ID_BYTES: usize = 64;
+const MAX_ID_BYTES: usize = 64;
 /// A message takes no further report once it has this many nodes and tasks.
 const BATCH_ENTRIES: usize = 4_096;
 /// Entries of nodes that have left, beyond which those that every reader has seen are dropped.
@@ -141,7 +141,10 @@ impl Board {
 }
 
 fn is_oversized(report: &ResultReport) -> bool {
-    report.results.len() > MAX_TASKS || report.results.keys().any(|id| id.len() > MAX_TASK_ID_BYTES)
+    let mut ids = report.results.iter().flat_map(|(task, own)| own.routes.keys().chain([task]));
+    report.results.len() > MAX_TASKS
+        || report.results.values().any(|own| own.routes.len() > MAX_ROUTE_CHECKS)
+        || ids.any(|id| id.len() > MAX_ID_BYTES)
 }
 
 #[cfg(test)]

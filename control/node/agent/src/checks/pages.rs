@@ -2,12 +2,14 @@
 //!
 //! A request names the last task that the caller has, so the responding node keeps no state.
 use serde::{Deserialize, Serialize};
-use shoal_model::checks::{NodeResults, ResultReport, ResultVersion};
+use shoal_model::checks::{NodeResults, ResultReport, ResultVersion, TaskResults};
 use std::ops::Bound::{Excluded, Unbounded};
 
 const TASKS_PER_PAGE: usize = 8;
-/// Room for 10,000 tasks. A node that sends more pages is treated as unreachable.
-pub(super) const MAX_PAGES: usize = 10_000 / TASKS_PER_PAGE;
+/// Results of Traefik's checks that need the room of one task.
+const ROUTE_RESULTS_PER_TASK: usize = 6;
+/// Room for 10,000 tasks with all checks. A node that sends more pages is treated as unreachable.
+pub(super) const MAX_PAGES: usize = 5_000;
 
 /// A random number that ties a response to its request, so that a delayed one is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,9 +34,14 @@ pub(super) struct Page {
 impl Page {
     /// The results of the first tasks whose IDs sort after `after`.
     pub(super) fn of(all: &ResultReport, after: &str) -> Page {
-        let mut rest = all.results.range::<str, _>((Excluded(after), Unbounded));
-        let first = rest.by_ref().take(TASKS_PER_PAGE);
-        let results = first.map(|(task, results)| (task.clone(), results.clone())).collect();
+        let mut rest = all.results.range::<str, _>((Excluded(after), Unbounded)).peekable();
+        let size = |own: &TaskResults| 1 + own.routes.len().div_ceil(ROUTE_RESULTS_PER_TASK);
+        let mut results = NodeResults::new();
+        let mut used = 0;
+        while let Some((task, own)) = rest.next_if(|(_, own)| used + size(own) <= TASKS_PER_PAGE) {
+            used += size(own);
+            results.insert(task.clone(), own.clone());
+        }
         Page { results, is_last: rest.next().is_none(), version: all.version }
     }
 }
@@ -47,12 +54,12 @@ pub(super) fn cursor(received: &NodeResults) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::checks::{CheckResult, TaskResults};
+    use shoal_model::checks::{CheckResult, MAX_ROUTE_CHECKS};
     use shoal_net::NodeDatagram;
 
     fn longest_results(tasks: usize) -> ResultReport {
         let result = CheckResult::Exit { code: i32::MIN };
-        let results = TaskResults { main: result, second: result };
+        let results = TaskResults { main: result, second: result, ..TaskResults::default() };
         let results = (0..tasks).map(|task| (format!("{task:025}"), results.clone())).collect();
         ResultReport { version: ResultVersion(u64::MAX), results }
     }
@@ -83,8 +90,15 @@ mod tests {
 
     #[test]
     fn the_longest_page_fits_into_a_datagram() {
-        let page = Page::of(&longest_results(100), "");
-        let message = Message::ReadinessResponse { id: RequestId(u64::MAX), page };
-        assert!(serde_json::to_vec(&message).unwrap().len() <= NodeDatagram::MAX_PAYLOAD);
+        for checks in 0..=MAX_ROUTE_CHECKS {
+            let mut all = longest_results(100);
+            for own in all.results.values_mut() {
+                own.routes = (0..checks).map(|check| (format!("{check:08x}"), false)).collect();
+            }
+            let page = Page::of(&all, "");
+            assert!(page.results.len() * MAX_PAGES >= 10_000);
+            let message = Message::ReadinessResponse { id: RequestId(u64::MAX), page };
+            assert!(serde_json::to_vec(&message).unwrap().len() <= NodeDatagram::MAX_PAYLOAD);
+        }
     }
 }

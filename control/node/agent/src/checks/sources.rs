@@ -214,9 +214,14 @@ impl Sources {
     fn can_wait(&self, id: &str, update: &ResultUpdate) -> bool {
         let is_ordinary =
             self.needed.get(id).is_some_and(|needed| needed.node.urgency == Urgency::Ordinary);
-        let tasks = update.report.iter().flat_map(|report| report.results.values());
-        let mut results = tasks.flat_map(|task| [task.main, task.second]);
-        is_ordinary && results.all(|result| result.has_passed() || result == CheckResult::Unknown)
+        let mut tasks = update.report.iter().flat_map(|report| report.results.values());
+        let has_failed =
+            |result: &CheckResult| !result.has_passed() && *result != CheckResult::Unknown;
+        is_ordinary
+            && !tasks.any(|task| {
+                [task.main, task.second].iter().any(has_failed)
+                    || task.routes.values().any(|passes| !passes)
+            })
     }
 
     fn handle_relayed(&mut self, relay: RelayId, changes: Changes, is_late: bool, now: Duration) {

@@ -2,18 +2,15 @@
 use super::{Order, RunnerContext};
 use crate::{
     failure::Failure,
-    readiness::{INHERITED, Look, Readiness, Verdict},
+    prober::Prober,
+    readiness::{INHERITED, Readiness, Verdict},
 };
-use shoal_common::spawn_blocking;
-use shoal_links::{Listener, NetNs, listeners};
+use shoal_links::Listener;
 use shoal_model::{
     AssignedTask, ContainerStatus, FailureCause, MAX_AWAITED_PORTS, START_TIMEOUT_LABEL, TaskState,
 };
-use shoal_routes::{ServiceLabels, TaskPort, task_ports};
-use std::{
-    net::{IpAddr, Ipv4Addr},
-    time::Duration,
-};
+use shoal_routes::{ServiceLabels, task_ports};
+use std::{net::Ipv4Addr, time::Duration};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -40,6 +37,7 @@ impl RunnerContext {
         mut orders: watch::Receiver<Order>,
         mut runs: bool,
     ) -> Failure {
+        let prober = Prober { context: self, task, container: id };
         let (began, mut readiness) = (Instant::now(), Readiness::default());
         let (mut reported, mut reported_at) = ((false, Vec::new(), None), Duration::ZERO);
         loop {
@@ -47,7 +45,7 @@ impl RunnerContext {
                 self.read_order(assigned, &mut readiness);
             }
             loop {
-                let look = self.look(task, readiness.missing().cloned().collect()).await;
+                let look = prober.look(readiness.missing().cloned().collect()).await;
                 let now = began.elapsed();
                 let verdict =
                     look.as_ref().map_or(Verdict::Serves, |look| readiness.handle_look(look, now));
@@ -118,38 +116,6 @@ impl RunnerContext {
         readiness.ports.truncate(if is_exempt { 0 } else { MAX_AWAITED_PORTS });
         readiness.ports.shrink_to_fit();
     }
-
-    /// `None` if there is nothing to look for, or no way to: then nothing holds the task back.
-    async fn look(&self, task: &str, ports: Vec<TaskPort>) -> Option<Look> {
-        let netns = self.plane.netns_of(task).filter(|_| !ports.is_empty())?;
-        let own = self.plane.addresses_of(task).first().map_or(Ipv4Addr::LOCALHOST, |at| at.v4);
-        let inside =
-            move || NetNs::open(&netns).ok()?.run_in(|| look_inside(&ports, own.into())).ok()?;
-        spawn_blocking(inside).await.ok()?
-    }
-}
-
-/// Sockets are listed and not connected to, since some servers log or count connections that say nothing.
-fn look_inside(ports: &[TaskPort], own: IpAddr) -> Option<Look> {
-    // A kernel that does not even show the name server lacks the diagnosis of sockets.
-    let all = listeners().ok().filter(|all| !all.is_empty())?;
-    let mut look = Look::default();
-    look.listeners.extend(all.into_iter().filter(is_of_container).map(|one| one.at));
-    look.listeners.sort_unstable();
-    look.listeners.dedup();
-    for TaskPort { port, check, .. } in ports {
-        let (Some((check, scheme)), Some(mut at)) = (check, look.reachable(*port)) else {
-            continue;
-        };
-        if at.ip().is_unspecified() {
-            at.set_ip(own);
-        }
-        let status = shoal_http::check_once(check, *scheme, at);
-        if !status.is_some_and(|status| check.accepts(status)) {
-            look.failed_checks.insert(*port, status);
-        }
-    }
-    Some(look)
 }
 
 /// Whether a listener is the container's own, and not one that the node has put into its namespace.

@@ -59,6 +59,16 @@ impl KnownResults {
                 node.urgency = node.urgency.min(urgency);
             }
         }
+        let routed = self.routed.iter().filter_map(|id| table.services.get(id));
+        for task in routed.flat_map(|service| &service.tasks).filter(|task| !task.ended) {
+            let Some(addr) = table.peers.get(&task.node_id).and_then(|peer| peer.drain_addr) else {
+                continue;
+            };
+            let node = CheckingNode { addr, urgency: Urgency::Ordinary };
+            needs.peers.entry(task.node_id.clone()).or_insert(node);
+        }
+        let mut own = self.nodes.get(own_node).into_iter().flat_map(BTreeMap::values);
+        needs.includes_own |= own.any(|results| !results.routes.is_empty());
         needs
     }
 }

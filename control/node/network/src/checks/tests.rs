@@ -14,8 +14,10 @@ use shoal_model::{NetAddresses, ServiceOptions};
 use std::net::IpAddr;
 
 const FAILED: CheckResult = CheckResult::Status { code: 503 };
-const PRIMARY: TaskResults = TaskResults { main: CheckResult::Passed, second: FAILED };
-const REPLICA: TaskResults = TaskResults { main: FAILED, second: CheckResult::Passed };
+const PRIMARY: TaskResults =
+    TaskResults { main: CheckResult::Passed, second: FAILED, routes: BTreeMap::new() };
+const REPLICA: TaskResults =
+    TaskResults { main: FAILED, second: CheckResult::Passed, routes: BTreeMap::new() };
 const SECOND_VIP: [u8; 4] = [10, 0, 1, 3];
 
 /// Task `a` runs on this node, and `b` on another.
@@ -134,4 +136,21 @@ fn results_are_most_urgent_while_a_database_has_no_single_current_primary() {
     assert_eq!(urgency(&known), Urgency::Primary);
     known.handle_update("n2", ResultUpdate { report: None, is_current: false });
     assert_eq!(urgency(&known), Urgency::Contender);
+}
+
+#[test]
+fn a_proxy_gets_the_results_of_traefiks_checks_only_while_they_are_current() {
+    let mut table = table(vec![task("b", "n2", true, 12)]);
+    table.peers.iter_mut().for_each(|peer| peer.drain_addr = Some(peer.endpoint));
+    let routes = BTreeMap::from([("check".to_owned(), false)]);
+    let mut known = known(PRIMARY, TaskResults { routes: routes.clone(), ..PRIMARY });
+    assert!(known.needs(&table, "n1").peers.is_empty());
+    assert!(known.needs(&table, "n2").includes_own);
+    known.routed.insert("s".to_owned());
+    assert!(known.needs(&table, "n1").peers.contains_key("n2"));
+    let admission =
+        |known: &KnownResults| known.applied_to(&table).services[0].tasks[0].admission.clone();
+    assert_eq!(admission(&known), Admission { routes, ..Admission::default() });
+    known.handle_silence("n2");
+    assert_eq!(admission(&known), Admission::default());
 }

@@ -224,7 +224,10 @@ impl Scene<'_> {
         let result = |task: &&str| {
             let fails = self.tasks.withdrawn().contains(task);
             let main = if fails { CheckResult::NoConnection } else { CheckResult::Passed };
-            ((*task).to_owned(), TaskResults { main, second: CheckResult::Passed })
+            (
+                (*task).to_owned(),
+                TaskResults { main, second: CheckResult::Passed, ..TaskResults::default() },
+            )
         };
         let mut known = KnownResults::default();
         for node in ["n1", "n2"] {

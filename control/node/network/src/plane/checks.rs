@@ -10,7 +10,9 @@ use shoal_decisions::traffic::Pool;
 use shoal_links::{Connected, NetNs, Transport, destroy_sockets};
 use shoal_model::{
     NodeHealth, NodeTable,
-    checks::{CheckKind, CheckProblem, CheckResult, NodeResults, ResultReport, ResultVersion},
+    checks::{
+        CheckKind, CheckProblem, CheckResult, NodeResults, ResultReport, ResultVersion, TaskResults,
+    },
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -117,8 +119,33 @@ impl Plane {
 
     /// Removes the results of a local task that is no longer checked.
     pub fn forget_check_results(&self, task: &str) {
-        if self.own_check_results().borrow().results.contains_key(task) {
-            self.change_own_results(|own| _ = own.remove(task));
+        self.change_check_results(task, |results| *results = TaskResults::default());
+    }
+
+    /// Changes a local task's results. A task without any result is left out of the reports.
+    pub fn change_check_results(&self, task: &str, change: impl FnOnce(&mut TaskResults)) {
+        let before = self.own_check_results().borrow().results.get(task).cloned();
+        let before = before.unwrap_or_default();
+        let mut after = before.clone();
+        change(&mut after);
+        if after == before {
+            return;
+        }
+        self.change_own_results(|own| {
+            if after == TaskResults::default() {
+                own.remove(task);
+            } else {
+                own.insert(task.to_owned(), after);
+            }
+        });
+    }
+
+    /// Sets the services whose results of Traefik's checks this node's proxy needs.
+    pub(super) fn follow_route_checks(&self, services: BTreeSet<String>) {
+        let mut desired = self.desired.lock();
+        if desired.checks.known.routed != services {
+            desired.checks.known.routed = services;
+            self.apply_results(desired);
         }
     }
 

@@ -149,6 +149,11 @@ impl Plane {
         proxy.metrics().await
     }
 
+    /// Whether any node runs the proxy for routes.
+    pub fn has_proxies(&self) -> bool {
+        !self.desired.lock().node.proxies.addresses.is_empty()
+    }
+
     /// Addresses of the proxies that may have connections to this node's tasks.
     pub fn proxy_addresses(&self) -> Vec<IpAddr> {
         let desired = self.desired.lock();
@@ -163,6 +168,10 @@ impl Plane {
         let mut known = self.proxy.entries.lock().await;
         let address = |entries: &Entries| routes(entries).map(std::ptr::from_ref);
         let has_other_routes = known.as_ref().map(address) != Some(address(&entries));
+        if has_other_routes {
+            let checked = routes(&entries).into_iter().flat_map(|(_, all)| all.checked_services());
+            self.follow_route_checks(checked.cloned().collect());
+        }
         let entries = known.insert(entries);
         let proxy = self.proxy.handle.lock().clone();
         if let Some(proxy) = proxy {

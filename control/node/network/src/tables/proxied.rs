@@ -16,6 +16,7 @@ pub(super) fn service_tasks(service: &TableService, plan: &Plan<'_>) -> ServiceT
         name: service.name.clone(),
         serving: Default::default(),
         silent: Vec::new(),
+        checked: Default::default(),
         preferred: preferred.clone(),
         spill_at: service.options.near_limit,
         is_changing: missing != Missing::None,

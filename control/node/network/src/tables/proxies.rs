@@ -120,6 +120,8 @@ fn routed(
     });
     let mut tasks = service_tasks(service, plan);
     tasks.serving = serving.collect();
+    let checked = service.tasks.iter().filter(|task| !task.admission.routes.is_empty());
+    tasks.checked = checked.map(|task| (task.id.clone(), task.admission.routes.clone())).collect();
     tasks.is_changing |= tasks.serving.len() < plan.backends.len();
     tasks
 }
