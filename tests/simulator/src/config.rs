@@ -1,7 +1,7 @@
 //! Configuration of a simulation, derived from the seed: cluster, environment, probability of
 //! faults.
 use crate::{
-    EARLIER, FORMER, PLAIN, VOLUMES,
+    CHECKED, EARLIER, FORMER, PLAIN, VOLUMES,
     faults::Kind,
     number_of,
     rng::Rng,
@@ -35,6 +35,8 @@ pub(crate) struct Config {
     pub(crate) dependencies: Option<Dependencies>,
     /// Whether it is a [`VOLUMES`] seed.
     pub(crate) volumes: bool,
+    /// Whether it is a [`CHECKED`] seed.
+    pub(crate) has_checks: bool,
     /// Whether published ports of services change.
     pub(crate) republishes: bool,
     /// Whether hosts that hold no log are promoted and demoted.
@@ -248,6 +250,7 @@ impl Config {
             replicas: rng.between(2, 6),
             extended,
             volumes: false,
+            has_checks: seed & CHECKED != 0,
             rebalance: Rebalance::of(seed),
             knows_handover: seed % 10 != 1,
             dependencies: Dependencies::of(seed),

@@ -74,10 +74,11 @@ pub fn report(outcome: &Outcome) -> String {
         Some(violation) => (violation.invariant, violation.text.as_str()),
         None => ("nothing", "all invariants hold"),
     };
-    let seed = match seed & (VOLUMES | FAILOVER | OPERATOR) {
+    let seed = match seed & (VOLUMES | FAILOVER | OPERATOR | CHECKED) {
         VOLUMES => format!("volumes:{}", seed ^ VOLUMES),
         FAILOVER => format!("failover:{}", seed ^ FAILOVER),
         OPERATOR => format!("operator:{}", seed ^ OPERATOR),
+        CHECKED => format!("checked:{}", seed ^ CHECKED),
         _ => seed.to_string(),
     };
     format!(
@@ -106,14 +107,17 @@ pub const FAILOVER: u64 = 1 << 59;
 /// This bit makes a seed in which an operator runs random commands on protected volumes.
 pub const OPERATOR: u64 = 1 << 58;
 
+/// This bit makes a seed whose services have readiness checks, which a third of the tasks fail.
+pub const CHECKED: u64 = 1 << 57;
+
 /// The number of a seed without its bits.
 pub(crate) fn number_of(seed: u64) -> u64 {
-    seed & !(PLAIN | EARLIER | FORMER | VOLUMES | FAILOVER | OPERATOR)
+    seed & !(PLAIN | EARLIER | FORMER | VOLUMES | FAILOVER | OPERATOR | CHECKED)
 }
 
 /// Seeds that have found a fault. `plain:` stands for [`PLAIN`], `earlier:` for [`EARLIER`],
 /// `former:` for [`FORMER`], `volumes:` for [`VOLUMES`], `failover:` for [`FAILOVER`],
-/// `operator:` for [`OPERATOR`].
+/// `operator:` for [`OPERATOR`], `checked:` for [`CHECKED`].
 pub fn saved_seeds() -> Vec<u64> {
     let lines = include_str!("../seeds.txt").lines();
     lines.filter_map(|line| parse_seed(line.split_whitespace().next()?)).collect()
@@ -128,6 +132,7 @@ pub fn parse_seed(word: &str) -> Option<u64> {
         Some(("volumes", number)) => (VOLUMES, number),
         Some(("failover", number)) => (FAILOVER, number),
         Some(("operator", number)) => (OPERATOR, number),
+        Some(("checked", number)) => (CHECKED, number),
         Some(_) => return None,
         None => (0, word),
     };

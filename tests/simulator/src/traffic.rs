@@ -257,14 +257,17 @@ impl World {
 
     /// The result of a running task's readiness check, if its service has one.
     pub(crate) fn readiness(&self, task: &str) -> Option<Readiness> {
-        let loads = &self.requests.as_ref()?.loads;
         let state = self.checks.state();
         let task = state.tasks.get(task)?;
         let service = state.services.get(&task.service_id)?;
-        let fails = loads.get(service.name()).is_some_and(|load| {
-            let is_broken = load.images.get(image(task)).is_some_and(|own| own.errors >= 1_000);
-            is_broken || load.withdrawn_slots.contains(&task.slot)
-        });
+        let load = self.requests.as_ref().and_then(|requests| requests.loads.get(service.name()));
+        let is_unlucky =
+            self.config.has_checks && task.id.bytes().map(u32::from).sum::<u32>() % 3 == 0;
+        let fails = is_unlucky
+            || load.is_some_and(|load| {
+                let is_broken = load.images.get(image(task)).is_some_and(|own| own.errors >= 1_000);
+                is_broken || load.withdrawn_slots.contains(&task.slot)
+            });
         let result = if fails { Readiness::Withdrawn } else { Readiness::Ready };
         state.service_config(&service.id).traffic.is_checked.then_some(result)
     }

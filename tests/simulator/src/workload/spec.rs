@@ -123,6 +123,11 @@ pub(super) fn new_service(config: &Config, state: &State, rng: &mut Rng) -> dock
         endpoint_spec: rng.chance(500).then(|| endpoint(config, rng)),
         ..Default::default()
     };
+    if config.has_checks && attached.is_some() && !job && shoal_model::uses_vip(&spec) {
+        let labels = spec.labels.get_or_insert_default();
+        labels.insert("shoal.lb.check".to_owned(), "tcp:80".to_owned());
+        labels.insert("shoal.lb.check.single".to_owned(), rng.chance(300).to_string());
+    }
     if config.rebalance.is_some() {
         if rng.chance(600) {
             set_rebalance(&mut spec, rng);

@@ -1,6 +1,8 @@
 //! Runs the saved seeds, and others.
 use shoal_common::effort::short_or_long;
-use shoal_simulator::{Campaign, FAILOVER, OPERATOR, VOLUMES, report, saved_seeds, simulate_many};
+use shoal_simulator::{
+    CHECKED, Campaign, FAILOVER, OPERATOR, VOLUMES, report, saved_seeds, simulate_many,
+};
 use std::collections::BTreeSet;
 
 /// The first of the other seeds. `SHOAL_SEED` sets another, as `cargo xtask test --fresh` does.
@@ -32,7 +34,8 @@ fn saved_and_other_seeds_find_nothing_and_everything_happens_in_them() {
     let first: u64 = given.unwrap_or(FIRST);
     println!("seeds from {first}; SHOAL_SEED takes others");
     let other = simulate_many(
-        (first..first + new).flat_map(|n| [n, n | VOLUMES, n | FAILOVER, n | OPERATOR]),
+        (first..first + new)
+            .flat_map(|n| [n, n | VOLUMES, n | FAILOVER, n | OPERATOR, n | CHECKED]),
         THREADS,
         3,
         |_| true,
