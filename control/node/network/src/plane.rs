@@ -21,6 +21,7 @@ mod node_datagrams;
 mod node_local;
 mod node_ports;
 mod overlay_paths;
+mod pace;
 mod plain;
 mod plugins;
 mod policies;
@@ -84,7 +85,7 @@ use std::{
 };
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until, timeout, timeout_at},
 };
 
 /// Name of the overlay device.
@@ -505,7 +506,16 @@ impl Plane {
         let mut host = host_events::HostEvents::subscribe();
         let mut tick = next_tick(NET_CHECK_INTERVAL);
         let mut others_seen = 0;
+        let mut paused_until = Instant::now();
         loop {
+            if paused_until > Instant::now() && *self.completed.borrow() < *requested.borrow() {
+                tracing::debug!(
+                    "collecting changes of the table, because the last update was slow"
+                );
+                let is_local =
+                    |all: &u64| all - self.table_requests.load(Ordering::Relaxed) != others_seen;
+                let _ = timeout_at(paused_until, requested.wait_for(is_local)).await;
+            }
             let (desired, others) = {
                 let all = requested.borrow_and_update();
                 (*all, *all - self.table_requests.load(Ordering::Relaxed))
@@ -513,6 +523,7 @@ impl Plane {
             if *self.completed.borrow() < desired {
                 let reads_host = std::mem::replace(&mut others_seen, others) != others || failed;
                 host.expect_changes();
+                let began = Instant::now();
                 match self.apply_desired(reads_host).await {
                     Ok(generation) => {
                         // `applied` is set first. As soon as `completed` is set,
@@ -531,6 +542,10 @@ impl Plane {
                     }
                 }
                 failed = self.last_error.lock().is_some();
+                // Reading the host takes long on any node.
+                if !reads_host {
+                    paused_until = Instant::now() + pace::pause_after(began.elapsed());
+                }
             }
             tokio::select! {
                 changed = requested.changed(), if !failed => if changed.is_err() { return },
