@@ -23,6 +23,9 @@ const MAX_POLL_SPACING: Duration = Duration::from_secs(5);
 /// Pause between two polls of one node. It grows while the node is silent.
 const FIRST_POLL_PAUSE: Duration = Duration::from_secs(1);
 const MAX_POLL_PAUSE: Duration = Duration::from_secs(30);
+/// All nodes of a service ask an uncovered one, which is probably overloaded. So each of them waits
+/// this long for every node that it needs, and together they send it at most ten polls a second.
+const PAUSE_PER_NEEDED_NODE: Duration = Duration::from_millis(100);
 
 /// One direct fetch from a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +51,8 @@ pub(super) struct HeadStart {
 
 /// Call [`Fallback::plan`] after any change, and then run exactly the [`Fallback::fetches`].
 pub(super) struct Fallback {
+    /// The number of needed nodes, including those that relays cover.
+    pub(super) needed: usize,
     uncovered: BTreeMap<String, Uncovered>,
     fetches: BTreeMap<String, Fetch>,
     /// When the streams that were started so far no longer count against the burst.
@@ -75,6 +80,7 @@ impl Uncovered {
 impl Fallback {
     pub(super) fn new(seed: u64) -> Fallback {
         Fallback {
+            needed: 0,
             uncovered: BTreeMap::new(),
             fetches: BTreeMap::new(),
             streams_paid_at: Duration::ZERO,
@@ -101,10 +107,12 @@ impl Fallback {
             Urgency::Ordinary => head_start.ordinary,
             _ => FIRST_POLL_PAUSE,
         };
+        let delay = Backoff::jittered(delay, self.random.random());
+        let turn = shared_pause(node, self.needed).mul_f64(self.random.random());
         let uncovered = Uncovered {
             node,
             stream_at: now + head_start.urgent,
-            poll_at: now + Backoff::jittered(delay, self.random.random()),
+            poll_at: now + delay.max(turn),
             pause: Backoff::new(FIRST_POLL_PAUSE, MAX_POLL_PAUSE),
         };
         self.uncovered.insert(id.to_owned(), uncovered);
@@ -126,8 +134,9 @@ impl Fallback {
             uncovered.pause.reset();
             self.poll_spacing = next_spacing(self.poll_spacing, now.saturating_sub(fetch.started));
         }
-        uncovered.poll_at =
-            now + Backoff::jittered(uncovered.pause.advance(), self.random.random());
+        // Jitter may halve the pause, and every node must get its first turn before any gets a second.
+        let pause = uncovered.pause.advance().max(2 * shared_pause(uncovered.node, self.needed));
+        uncovered.poll_at = now + Backoff::jittered(pause, self.random.random());
     }
 
     /// This node's timer fired late by `delay`. In a severe overload no poll gets a
@@ -139,9 +148,9 @@ impl Fallback {
         }
     }
 
-    /// Returns when to plan again. `needed` includes the nodes that relays cover.
-    pub(super) fn plan(&mut self, needed: usize, now: Duration) -> Option<Duration> {
-        let next_stream = self.plan_streams(needed, now);
+    /// Returns when to plan again.
+    pub(super) fn plan(&mut self, now: Duration) -> Option<Duration> {
+        let next_stream = self.plan_streams(now);
         if self.next_poll(now).is_some_and(|due| due <= now) {
             self.start_poll(now);
         }
@@ -153,9 +162,9 @@ impl Fallback {
         &self.fetches
     }
 
-    fn plan_streams(&mut self, needed: usize, now: Duration) -> Option<Duration> {
+    fn plan_streams(&mut self, now: Duration) -> Option<Duration> {
         // Otherwise all nodes of a large service would connect to its few slowest ones.
-        let all_fit = needed <= MAX_STREAMS;
+        let all_fit = self.needed <= MAX_STREAMS;
         let mut chosen =
             Vec::from_iter(self.uncovered.iter().filter(|(_, peer)| all_fit || peer.is_urgent()));
         chosen.sort_by_cached_key(|(id, peer)| {
@@ -210,6 +219,15 @@ impl Fallback {
 
     fn waiting(&self) -> impl Iterator<Item = (&String, &Uncovered)> {
         self.uncovered.iter().filter(|(id, _)| !self.fetches.contains_key(*id))
+    }
+}
+
+/// The shortest pause between two polls of a node. A possible primary cannot wait that long.
+fn shared_pause(node: CheckingNode, needed: usize) -> Duration {
+    if node.urgency == Urgency::Ordinary {
+        PAUSE_PER_NEEDED_NODE.mul_f64(needed as f64)
+    } else {
+        Duration::ZERO
     }
 }
 

@@ -129,6 +129,7 @@ impl Sources {
             self.updates.remove(id);
         }
         self.needed.retain(|id, _| nodes.contains_key(id));
+        self.fallback.needed = nodes.len();
         for (id, &node) in nodes {
             match self.needed.get_mut(id) {
                 Some(needed) if needed.node == node => continue,
@@ -176,7 +177,7 @@ impl Sources {
         for id in Vec::from_iter(expired.map(|(id, _)| id.clone())) {
             self.set_silent(&id);
         }
-        self.plan_at = self.fallback.plan(self.needed.len(), now);
+        self.plan_at = self.fallback.plan(now);
         if self.updates.is_empty() || now < self.next_batch_at() {
             return BTreeMap::new();
         }

@@ -119,6 +119,18 @@ fn a_node_whose_own_timer_was_late_polls_less_often() {
 }
 
 #[test]
+fn the_only_node_without_a_relay_is_not_flooded_by_all_others() {
+    let mut sources = needing(1, |_| Urgency::Ordinary);
+    let relay = sources.add_relay("manager");
+    let changes = (1..NODES).map(|node| (node.to_string(), punctual(1))).collect();
+    sources.handle_event(Event::Relayed { relay, changes, is_late: false }, Duration::ZERO);
+    let time = 10 * MINUTE;
+    let from_all = polled(&mut sources, MS, time).len() * NODES;
+    let per_second = from_all as u64 / time.as_secs();
+    assert!((5..=20).contains(&per_second), "{per_second}");
+}
+
+#[test]
 fn nodes_do_not_all_poll_the_same_node() {
     let first = |seed| polled(&mut needing(seed, |_| Urgency::Ordinary), MS, 2_000 * MS).remove(0);
     assert!(BTreeSet::from_iter((0..20).map(first)).len() > 15);
