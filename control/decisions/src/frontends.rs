@@ -1,9 +1,7 @@
 //! The names and addresses by which callers reach a service. Pure.
 use crate::{fixed_addresses::on_network, spec::network_of};
-use shoal_labels::FrontendKind;
-use shoal_model::{
-    FixedAddresses, Network, ServiceOptions, State, attachments, docker::ServiceSpec, has_frontend,
-};
+use shoal_labels::{FrontendKind, GROUP, SECOND_NAME};
+use shoal_model::{FixedAddresses, Network, State, attachments, docker::ServiceSpec, has_frontend};
 use std::{collections::BTreeSet, net::IpAddr};
 
 /// What a service requests on one of the cluster's networks.
@@ -23,17 +21,24 @@ pub fn frontends<'a>(
     spec: &'a ServiceSpec,
 ) -> impl Iterator<Item = Frontend<'a>> {
     let fixed = FixedAddresses::of(spec.labels.as_ref());
-    let options = ServiceOptions::of(spec);
     attachments(spec).iter().filter_map(move |attachment| {
         let network = network_of(state, attachment)?;
         let own = spec.name.iter().chain(attachment.aliases.iter().flatten());
-        let names = own.map(String::as_str).chain(options.added_names().map(|added| added.name));
+        let names = own.map(|name| name.trim().to_ascii_lowercase());
+        let added =
+            [GROUP, SECOND_NAME].into_iter().filter_map(|label| requested_name(spec, label));
         Some(Frontend {
             network,
-            names: names.map(|name| name.trim().to_ascii_lowercase()).collect(),
+            names: names.chain(added).collect(),
             fixed: on_network(&fixed, network).collect(),
         })
     })
+}
+
+/// The name that a label asks for, in lower case. Unlike [`shoal_model::ServiceOptions::added_names`],
+/// it counts even if the service's check labels are invalid, so that access rules fail closed.
+pub fn requested_name(spec: &ServiceSpec, label: &str) -> Option<String> {
+    Some(spec.labels.as_ref()?.get(label)?.trim().to_ascii_lowercase())
 }
 
 /// The kinds of frontend that a service has itself.

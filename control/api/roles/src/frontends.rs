@@ -6,8 +6,9 @@ use crate::{
     Scope, Verdict, ensure,
     scope::{is_below, label_of, name_of},
 };
-use shoal_decisions::{Frontend, frontends};
-use shoal_model::{FixedAddresses, Network, Service, ServiceOptions, docker::ServiceSpec};
+use shoal_decisions::{Frontend, frontends, requested_name};
+use shoal_labels::GROUP;
+use shoal_model::{FixedAddresses, Network, Service, docker::ServiceSpec};
 use std::net::IpAddr;
 
 impl Scope<'_> {
@@ -103,8 +104,7 @@ impl Scope<'_> {
 }
 
 fn group_outside_stacks(spec: &ServiceSpec) -> Option<String> {
-    let options = ServiceOptions::of(spec);
-    options.group().filter(|_| label_of(spec).is_none()).map(str::to_owned)
+    requested_name(spec, GROUP).filter(|_| label_of(spec).is_none())
 }
 
 pub(crate) fn taken(name: &str) -> String {
