@@ -69,9 +69,10 @@ impl Prober<'_> {
         let port = check.port.unwrap_or(*port);
         let addresses = self.context.plane.addresses_of(self.task);
         let own = addresses.first().map_or(Ipv4Addr::LOCALHOST, |own| own.v4);
+        // A firewall rule in the task may redirect a port at which nothing listens.
         let choose = move |found: Vec<Listener>| {
-            let listener = look_at(found).reachable(port)?;
-            Some(if listener.ip().is_unspecified() { (own, port).into() } else { listener })
+            let bound = look_at(found).reachable(port).filter(|at| !at.ip().is_unspecified());
+            Some(bound.unwrap_or((own, port).into()))
         };
         let ask =
             async { anyhow::Ok(probe_task(self.connect(choose).await?, check, *scheme).await?) };

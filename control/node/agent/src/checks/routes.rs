@@ -38,8 +38,9 @@ impl CheckedTask<'_> {
         let mut damping = Damping::default();
         let mut has_passed = false;
         loop {
-            // Without a proxy the labels are for a Traefik, which has its own checks.
-            if !plane.has_proxies() {
+            // Without a proxy the labels are for a Traefik, which has its own checks. A task without
+            // a network namespace of its own is left to the proxies.
+            if !plane.has_proxies() || plane.netns_of(self.id()).is_none() {
                 plane.change_check_results(self.id(), |results| _ = results.routes.remove(id));
                 sleep(wanted.check.pause(false, false)).await;
                 continue;
