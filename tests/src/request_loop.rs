@@ -26,14 +26,27 @@ impl<'a> RequestLoop<'a> {
     pub fn start(cluster: &'a Cluster, task: &RunningTask, url: &str) -> anyhow::Result<Self> {
         let pause_us = short_or_long(25_000, 10_000);
         let script = format!(
-            "cd /tmp; rm -f stop over lost; \
+            "cd /tmp; rm -f stop over lost; : >made; \
              (answered=0; while [ ! -e stop ]; do \
              if why=$(timeout 5 wget -q -O /dev/null {url} 2>&1); then answered=$((answered+1)); \
-             else echo \"$? $why\" >>lost; fi; usleep {pause_us}; done; \
+             else echo \"$? $why\" >>lost; fi; echo >>made; usleep {pause_us}; done; \
              echo $answered >new; mv new over) >/dev/null 2>&1 </dev/null &"
         );
         cluster.exec(task, &script)?.ok()?;
         Ok(Self { cluster, task: task.clone() })
+    }
+
+    /// Waits for `count` more requests, so that a state is tested however briefly a test needs it.
+    pub fn make(&self, count: u64) -> anyhow::Result<()> {
+        let made = || -> anyhow::Result<u64> {
+            Ok(self.cluster.exec(&self.task, "wc -l </tmp/made")?.ok()?.trim().parse()?)
+        };
+        let wanted = made()? + count;
+        wait_for("more requests", patiently(), || {
+            let made = made()?;
+            anyhow::ensure!(made >= wanted, "{made} of {wanted}");
+            Ok(())
+        })
     }
 
     /// Stops the loop after the current request.

@@ -39,6 +39,7 @@ fn the_meshs_network_is_made_anew_larger_and_what_is_on_others_does_not_notice()
     let create = ["service", "create", "-d", "--name", "early", "-p", "8081:80", "x"];
     let refused = first.docker(&create).unwrap();
     assert!(refused.stderr.contains("no ingress network is present"), "{refused:?}");
+    request_loop.make(10).unwrap();
 
     let larger =
         ["network", "create", "-d", "overlay", "--ingress", "--ipv6", "--subnet", "10.77.0.0/20"];
@@ -48,6 +49,7 @@ fn the_meshs_network_is_made_anew_larger_and_what_is_on_others_does_not_notice()
     let subnet = "{{(index .IPAM.Config 0).Subnet}} {{.Ingress}} {{.EnableIPv6}}";
     let shown = scene.docker(&["network", "inspect", "-f", subnet, "mesh"]);
     assert_eq!(shown, "10.77.0.0/20 true true");
+    request_loop.make(11).unwrap();
 
     let requests = request_loop.stop().unwrap();
     assert!(requests.lost.is_empty() && requests.answered > 20, "{requests:?}");
