@@ -42,6 +42,8 @@ pub(crate) struct Wanted {
     pub(crate) protocol: u8,
     /// Port of the service.
     pub(crate) port: [u8; 2],
+    /// The result of [`crate::canaries::closed_to`].
+    pub(crate) closed_subsets: u8,
 }
 
 /// Keys for look-ups.
@@ -236,7 +238,7 @@ extern "C" fn shoal_pick_healthy(
 ) -> u64 {
     let Some(vip) = found!(VIPS, &Address::of_halves([first, second])) else { return 0 };
     let port = (port as u16).to_ne_bytes();
-    let wanted = Wanted { excluded: 0, client: 0, flow: 0, protocol: TCP, port };
+    let wanted = Wanted { excluded: 0, client: 0, flow: 0, protocol: TCP, port, closed_subsets: 0 };
     let slots = Slots { first: (candidates >> 32) as u32, second: candidates as u32, next };
     pick_healthy(vip, &wanted, &slots, &mut { Keys::EMPTY.backend })
 }
@@ -370,8 +372,13 @@ impl Best {
     }
 }
 
+/// The backend in a slot.
 #[inline(always)]
-fn backend(vip: &'static Vip, slot: u32, key: &mut BackendKey) -> Option<&'static Backend> {
+pub(crate) fn backend(
+    vip: &'static Vip,
+    slot: u32,
+    key: &mut BackendKey,
+) -> Option<&'static Backend> {
     in_group(group(vip, slot, key)?, slot)
 }
 

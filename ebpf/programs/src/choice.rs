@@ -59,6 +59,7 @@ const _: () = {
 pub(crate) fn candidates(vip: &Vip, wanted: &Wanted, keys: &mut Keys) -> Option<Slots> {
     if vip.choice.affinity != 0
         && let Some(slot) = affinity_slot(vip, wanted.client, keys)
+        && (wanted.closed_subsets == 0 || slot < vip.choice.subsets[0].count)
     {
         let next = random::below(vip.count);
         return Some(Slots { first: slot, second: slot, next });
@@ -69,7 +70,7 @@ pub(crate) fn candidates(vip: &Vip, wanted: &Wanted, keys: &mut Keys) -> Option<
         true => shoal_maps::mix(wanted.flow),
         false => 0,
     };
-    let subset = select_subset(&vip.choice, hash)?;
+    let subset = select_subset(&vip.choice, hash, wanted.closed_subsets)?;
     let local = vip.choice.prefer_local != 0 && subset.local != 0;
     let (from, count) = (subset.first, if local { subset.local } else { subset.count });
     if count == 0 {
@@ -118,12 +119,16 @@ pub(crate) fn store_affinity(vip: &Vip, wanted: &Wanted, backend: &Backend, keys
     let _ = AFFINITIES.insert(&keys.client, &keys.affinity, u64::from(BPF_ANY));
 }
 
-/// Selects a subset by the weights: by a hash, or at random if it is 0.
+/// Selects a subset by the weights: by a hash, or at random if it is 0. The service's own subset
+/// gets the shares of the `closed` ones.
 #[inline(always)]
-fn select_subset(choice: &Choice, hash: u64) -> Option<&Subset> {
+fn select_subset(choice: &Choice, hash: u64, closed: u8) -> Option<&Subset> {
     let random = if hash == 0 { random::below(SUBSET_RANGE) } else { (hash >> 33) as u32 };
     for index in 0..MAX_SUBSETS {
         if random < choice.subsets[index].until {
+            if closed & 1 << index != 0 {
+                return Some(&choice.subsets[0]);
+            }
             return Some(&choice.subsets[index]);
         }
     }

@@ -20,6 +20,7 @@ use shoal_maps::{
 use crate::{
     Refusal,
     balance::{self, Wanted},
+    canaries,
     counters::{self, Direction},
     deliver, egress, events,
     flows::{self, Entry},
@@ -112,7 +113,7 @@ pub(crate) fn to_service(ctx: &TcContext) -> Result<i32, Refusal> {
     };
     let length = packet.length;
     let known = Entry::of(&packet)?.find();
-    to_vip(&mut packet, vip, known, sender.task)?;
+    to_vip(&mut packet, vip, known, sender)?;
     let action = forward(&mut packet, sender, false)?;
     counters::traffic(sender.task, length, Direction::Sent);
     Ok(action)
@@ -169,7 +170,7 @@ fn to_vip(
     packet: &mut Packet<'_>,
     vip: &Vip,
     known: Option<&Flow>,
-    client: u64,
+    sender: &Endpoint,
 ) -> Result<(), Refusal> {
     if !packet.has_ports() {
         // Besides ping a VIP accepts only TCP and UDP, on every port.
@@ -180,7 +181,7 @@ fn to_vip(
         None if vip.count == 0 && packet.protocol == TCP => {
             return Err(tail_calls::reset(packet, DropReason::NoBackend));
         }
-        None => choose(packet, vip, client)?,
+        None => choose(packet, vip, sender)?,
     };
     to_backend(packet, &address)
 }
@@ -236,10 +237,11 @@ fn usable(packet: &Packet<'_>, known: Option<&Flow>) -> Result<Option<Address>, 
 
 /// Chooses a backend and adds flows for both directions.
 #[inline(always)]
-fn choose(packet: &Packet<'_>, vip: &Vip, client: u64) -> Result<Address, Refusal> {
+fn choose(packet: &Packet<'_>, vip: &Vip, sender: &Endpoint) -> Result<Address, Refusal> {
     let (protocol, port) = (packet.protocol, packet.destination_port);
     let flow = if vip.has_options != 0 { balance::flow(packet) } else { 0 };
-    let wanted = Wanted { protocol, port, excluded: 0, client, flow };
+    let closed_subsets = canaries::closed_to(&packet.destination, vip, sender.service, port);
+    let wanted = Wanted { protocol, port, excluded: 0, client: sender.task, flow, closed_subsets };
     let Some(backend) = balance::choose_for_packet(&packet.destination, &wanted) else {
         return Err(DropReason::NoBackend.into());
     };

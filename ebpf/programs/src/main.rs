@@ -27,6 +27,7 @@
 
 mod balance;
 mod by_address;
+mod canaries;
 mod choice;
 mod client_lists;
 mod clients;

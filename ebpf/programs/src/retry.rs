@@ -230,6 +230,7 @@ fn other_backend(attempt: &Attempt, client: &Address) -> Option<&'static Backend
         excluded: attempt.task,
         client: found!(ENDPOINTS, client).map_or(0, |client| client.task),
         flow: u64::from(attempt.sequence),
+        closed_subsets: 0,
     };
     balance::choose_for_packet(&attempt.vip, &wanted)
 }

@@ -5,10 +5,8 @@ use shoal_labels::{
     TRAFFIC_LABELS, VERIFY, Weight,
 };
 use shoal_model::{
-    MAX_CANARIES, OUTSIDE, Service, ServiceOptions, SharedNetwork, State, docker::ServiceSpec,
-    uses_vip,
+    MAX_CANARIES, Service, ServiceOptions, SharedNetwork, State, docker::ServiceSpec, uses_vip,
 };
-use std::collections::BTreeSet;
 
 /// The labels of a service that do less than they say.
 pub fn ignored_labels(state: &State, spec: &ServiceSpec) -> Vec<Problem> {
@@ -118,9 +116,6 @@ fn canary(state: &State, spec: &ServiceSpec, options: &ServiceOptions) -> Option
             "exceeds the {MAX_CANARIES} canaries or 100 % that the group of {name} can have"
         );
         (what, "remove a canary of the group, or lower the weights")
-    } else if admits_fewer_callers(options, theirs) {
-        let what = format!("drops its share of UDP from callers that only {name} admits");
-        (what, "give both services the same policy")
     } else {
         return None;
     };
@@ -147,12 +142,6 @@ fn overfills_group(state: &State, spec: &ServiceSpec, weight: u8, main: &Service
     });
     let weights = Vec::from_iter(shares.chain([weight]).map(u32::from));
     weights.len() > MAX_CANARIES || weights.iter().sum::<u32>() > 100
-}
-
-fn admits_fewer_callers(canary: &ServiceOptions, main: &ServiceOptions) -> bool {
-    let Some(own) = canary.policy() else { return false };
-    let own = BTreeSet::from_iter(own);
-    main.policy().is_none_or(|all| all.iter().any(|one| one != OUTSIDE && !own.contains(one)))
 }
 
 #[cfg(test)]
@@ -201,9 +190,6 @@ mod tests {
         assert!(warning(&single, &[canary], [true, true]).contains("check.single"));
         assert!(warning(&[], &[canary], [false, true]).contains("web has no VIP"));
         assert!(warning(&[], &[canary], [true, false]).contains("without dnsrr"));
-        let policy = ("shoal.policy.allow-from", "a");
-        assert!(warning(&[], &[canary, policy], [true, true]).contains("UDP"));
-        assert_eq!(warning(&[policy], &[canary, policy], [true, true]), "");
     }
 
     #[test]

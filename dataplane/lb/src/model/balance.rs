@@ -26,6 +26,8 @@ pub(crate) struct Wanted {
     pub(crate) client: u64,
     /// Identifies the connection for algorithms that hash.
     pub(crate) flow: u64,
+    /// The subsets whose policies reject the caller, one bit for each.
+    pub(crate) closed_subsets: u8,
 }
 
 /// The slots that a backend is chosen from.
@@ -124,7 +126,7 @@ impl<'a> Run<'a> {
         self.step(format!("{task} at {} chosen of {count}: {why}", ip(chosen.address)));
     }
 
-    fn backend(&self, vip: &'a Vip, slot: u32) -> Option<&'a Backend> {
+    pub(crate) fn backend(&self, vip: &'a Vip, slot: u32) -> Option<&'a Backend> {
         self.contents.backend(vip, slot)
     }
 

@@ -5,17 +5,36 @@ use super::{
     run::Run,
 };
 use shoal_maps::{
-    Affinity, AffinityKey, Algorithm, Backend, RoundRobinKey, SUBSET_RANGE, SlotKey, Vip,
+    Affinity, AffinityKey, Algorithm, AllowedKey, Backend, RoundRobinKey, SUBSET_RANGE, SlotKey,
+    Vip,
 };
 
 const SECOND: u64 = 1_000_000_000;
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    /// The canaries whose policies reject the service `from` at a port, one bit for each subset.
+    pub(crate) fn closed_subsets(&self, vip: &'a Vip, from: u64, port: [u8; 2]) -> u8 {
+        let mut closed = 0;
+        for (index, subset) in vip.choice.subsets.iter().enumerate().skip(1) {
+            if subset.count != 0
+                && let Some(backend) = self.backend(vip, subset.first)
+                && let Some(canary) = self.endpoint(backend.address)
+                && canary.has_policy != 0
+                && !self.allows(canary.service, from, Some(port))
+                && !self.contents.allowed.contains(&AllowedKey::watched(canary.service))
+            {
+                closed |= 1 << index;
+            }
+        }
+        closed
+    }
+
     /// Selects the candidates; `None` when no backend may get the connection.
     pub(crate) fn candidates(&mut self, vip: &Vip, wanted: &Wanted) -> Option<Slots> {
         let choice = &vip.choice;
         if choice.affinity != 0
             && let Some(slot) = self.affinity_slot(vip, wanted.client)
+            && (wanted.closed_subsets == 0 || slot < choice.subsets[0].count)
         {
             self.step("affinity: the client keeps its last task");
             let next = self.below(vip.count);
@@ -27,11 +46,14 @@ impl Run<'_> {
             Some(hash) => (hash >> 33) as u32,
             None => self.below(SUBSET_RANGE),
         };
-        let (index, subset) =
-            choice.subsets.iter().enumerate().find(|(_, subset)| share < subset.until)?;
-        if index > 0 {
+        let mut index = choice.subsets.iter().position(|subset| share < subset.until)?;
+        if wanted.closed_subsets & 1 << index != 0 {
+            self.step(format!("the policy of canary {index} rejects the caller: no share for it"));
+            index = 0;
+        } else if index > 0 {
             self.step(format!("this connection belongs to the share of canary {index}"));
         }
+        let subset = &choice.subsets[index];
         let local = choice.prefer_local != 0 && subset.local != 0;
         if local {
             self.step("local or near tasks are preferred");

@@ -64,7 +64,7 @@ impl<'a> Run<'a> {
         sender: &Endpoint,
     ) -> Result<Verdict, Refusal> {
         let (known, length) = (self.find(&packet.key()), packet.length);
-        if let Some(reset) = self.to_vip(packet, vip, known, sender.task)? {
+        if let Some(reset) = self.to_vip(packet, vip, known, sender)? {
             return Ok(reset);
         }
         let verdict = self.forward(packet, sender, false)?;
@@ -247,7 +247,7 @@ impl<'a> Run<'a> {
         packet: &mut Packet,
         vip: &'a Vip,
         known: Option<Flow>,
-        client: u64,
+        sender: &Endpoint,
     ) -> Result<Option<Verdict>, Refusal> {
         if !packet.ports {
             let why = format!("a VIP accepts TCP, UDP and ping, not protocol {}", packet.protocol);
@@ -259,7 +259,7 @@ impl<'a> Run<'a> {
                 self.tail_called = true;
                 return self.reset(packet, DropReason::NoBackend, NO_SERVING_TASK).map(Some);
             }
-            None => self.choose(packet, vip, client)?,
+            None => self.choose(packet, vip, sender)?,
         };
         to_backend(packet, address)?;
         Ok(None)
@@ -300,9 +300,17 @@ impl<'a> Run<'a> {
     }
 
     /// Chooses a backend and adds flows for both directions.
-    fn choose(&mut self, packet: &Packet, vip: &'a Vip, client: u64) -> Result<Address, Refusal> {
+    fn choose(
+        &mut self,
+        packet: &Packet,
+        vip: &'a Vip,
+        sender: &Endpoint,
+    ) -> Result<Address, Refusal> {
         let (protocol, port) = (packet.protocol, packet.destination_port);
-        let wanted = Wanted { protocol, port, excluded: 0, client, flow: flow(packet) };
+        let closed_subsets = self.closed_subsets(vip, sender.service, port);
+        let client = sender.task;
+        let wanted =
+            Wanted { protocol, port, excluded: 0, client, flow: flow(packet), closed_subsets };
         let Some(backend) = self.choose_backend(vip, &wanted) else {
             return dropped(DropReason::NoBackend, NO_SERVING_TASK);
         };

@@ -187,6 +187,7 @@ impl<'a> Run<'a> {
             excluded: attempt.task,
             client: self.endpoint(client).map_or(0, |client| client.task),
             flow: u64::from(attempt.sequence),
+            closed_subsets: 0,
         };
         self.choose_backend(vip, &wanted)
     }

@@ -267,7 +267,9 @@ impl<'a> Run<'a> {
             return Err(self.deny(vip.policy));
         }
         let (client, flow) = (caller.task, socket.cookie);
-        let wanted = Wanted { protocol, port: call.port, excluded: 0, client, flow };
+        let closed_subsets = self.closed_subsets(vip, caller.service, call.port);
+        let wanted =
+            Wanted { protocol, port: call.port, excluded: 0, client, flow, closed_subsets };
         match self.choose_backend(vip, &wanted) {
             Some(backend) => {
                 let to = ip(backend.address);

@@ -70,6 +70,27 @@ fn a_canary_gets_its_share_of_connections_however_few_tasks_it_has() {
 }
 
 #[test]
+fn a_canary_gets_no_share_of_a_caller_that_its_policy_rejects() {
+    Cgroup::run("a_canary_gets_no_share_of_a_caller_that_its_policy_rejects", |cgroup| {
+        const CANARY: u64 = 101;
+        const CALLER: u64 = 102;
+        let vip = vip(cgroup, 2, subsets(&[(50, 1), (50, 1)]));
+        let cookie = cgroup.cookie;
+        cgroup.tables.caller_of(cookie, APP, CLIENT, CALLER);
+        cgroup.tables.set_service(Family::V4.app(102), CANARY, true);
+        for _ in 0..100 {
+            connect(vip);
+        }
+        assert_eq!(connections(cgroup, 1), 100);
+        cgroup.tables.allow(CANARY, CALLER);
+        for _ in 0..100 {
+            connect(vip);
+        }
+        assert!(connections(cgroup, 2) > 0);
+    });
+}
+
+#[test]
 fn round_robin_gives_each_backend_its_turn() {
     Cgroup::run("round_robin_gives_each_backend_its_turn", |cgroup| {
         let vip = vip(cgroup, 3, by(Algorithm::RoundRobin, subsets(&[(100, 3)])));

@@ -19,7 +19,7 @@ use shoal_maps::{Address, Caller, CallerKey, DropReason, Vip, caller_cache_index
 
 use crate::{
     balance::{self, Chosen, Wanted},
-    counters,
+    canaries, counters,
     maps::{CALLER_CACHE, CONFIG, found},
     policy,
 };
@@ -99,7 +99,9 @@ pub(crate) fn backend(
         // only the cookie identifies it.
         _ => unsafe { bpf_get_socket_cookie(ctx.as_ptr()) },
     };
-    let wanted = Wanted { protocol, port: port(ctx), excluded: 0, client: caller.task, flow };
+    let closed_subsets = canaries::closed_to(address, vip, caller.service, port(ctx));
+    let client = caller.task;
+    let wanted = Wanted { protocol, port: port(ctx), excluded: 0, client, flow, closed_subsets };
     balance::choose_for_socket(address, vip, &wanted).ok_or(Unreachable::NoBackend)
 }
 
