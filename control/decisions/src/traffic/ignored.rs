@@ -2,7 +2,7 @@
 use crate::frontends::frontend_kinds;
 use shoal_labels::{
     ALLOW_FROM, CANARY_OF, CHECK_SINGLE, Effect, FrontendKind, GROUP, Place, Problem,
-    TRAFFIC_LABELS, VERIFY, Weight,
+    TRAFFIC_LABELS, Weight,
 };
 use shoal_model::{
     MAX_CANARIES, Service, ServiceOptions, SharedNetwork, State, docker::ServiceSpec, uses_vip,
@@ -12,11 +12,6 @@ use shoal_model::{
 pub fn ignored_labels(state: &State, spec: &ServiceSpec) -> Vec<Problem> {
     let Some(labels) = &spec.labels else { return Vec::new() };
     let mut problems = Vec::new();
-    let is_verified = shoal_labels::is_on(labels, VERIFY);
-    if let Some(shared) = SharedNetwork::of_service(spec).filter(|_| is_verified) {
-        let what = format!("verifies nothing, because all traffic counts for {}", shared.owner);
-        problems.push(problem(Weight::Mistake, VERIFY, &what, "use a health check instead"));
-    }
     if !TRAFFIC_LABELS.iter().any(|label| labels.contains_key(label.name)) {
         return problems;
     }

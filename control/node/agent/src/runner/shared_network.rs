@@ -94,6 +94,12 @@ impl RunnerContext {
         }
     }
 
+    /// The task whose network namespace this task has joined.
+    pub(crate) fn network_owner(&self, task: &str) -> Option<String> {
+        let container = self.reports.get(task)?.container?;
+        task_of(&self.owner_of(&container.id)?).map(str::to_owned)
+    }
+
     /// Whether a container was stopped while it shared a network, as [`Self::stop_sharers`] does.
     pub(super) fn is_stopped_sharer(&self, id: &str) -> bool {
         self.runtime.inspect(id).is_ok_and(|it| is_sharer(&it)) && self.runtime.was_stopped(id)

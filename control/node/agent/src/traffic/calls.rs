@@ -1,9 +1,12 @@
 //! Reports the lookups and connections of the tasks whose updates are verified.
+mod namespaces;
+
 use super::Assignments;
 use crate::runner::RunnerContext;
 use anyhow::Context as _;
+use namespaces::{Namespaces, VerifiedTask};
 use shoal_common::tick;
-use shoal_model::{CallReport, NodeAssignment};
+use shoal_model::{CallReport, NodeAssignment, SharedNetwork};
 use shoal_network::CallObserver;
 use shoal_rpc::{MAX_TRAFFIC_REPORT, TrafficReport};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -20,18 +23,23 @@ pub(super) async fn report(
     reports: &mpsc::Sender<TrafficReport>,
 ) -> Option<()> {
     let mut observer = None;
+    let mut namespaces = Namespaces::default();
     let mut failures = 0;
     loop {
-        let tasks = verified_tasks(assignments.borrow_and_update().as_deref());
-        if tasks.is_empty() {
+        let assignment = assignments.borrow_and_update().clone();
+        let tasks = verified_tasks(context, assignment.as_deref());
+        drop(assignment);
+        let is_idle = tasks.is_empty();
+        namespaces.follow(tasks);
+        if is_idle {
             observer = None;
             assignments.changed().await.ok()?;
             continue;
         }
-        match read(context, &mut observer, &tasks).await {
+        match read(context, &mut observer, &namespaces.owners()).await {
             Ok(calls) => {
                 failures = 0;
-                if let Some(report) = encoded(calls) {
+                if let Some(report) = encoded(namespaces.attribute(&calls)) {
                     reports.send(report).await.ok()?;
                 }
             }
@@ -61,11 +69,28 @@ async fn read(
     observer.read(tasks).await
 }
 
-fn verified_tasks(assignment: Option<&NodeAssignment>) -> BTreeSet<String> {
-    let tasks = assignment.into_iter().flat_map(|assignment| &assignment.tasks);
-    let verified =
-        tasks.filter(|assigned| assigned.task.is_wanted() && assigned.config().is_verified);
-    verified.map(|assigned| assigned.task.id.clone()).collect()
+fn verified_tasks(
+    context: &RunnerContext,
+    assignment: Option<&NodeAssignment>,
+) -> Vec<VerifiedTask> {
+    let mut verified = Vec::new();
+    for assigned in assignment.into_iter().flat_map(|assignment| &assignment.tasks) {
+        let task = &assigned.task;
+        if !task.is_wanted() || !assigned.config().is_verified {
+            continue;
+        }
+        let owner = match SharedNetwork::of(&task.spec) {
+            Some(_) => context.network_owner(&task.id),
+            None => Some(task.id.clone()),
+        };
+        verified.push(VerifiedTask {
+            id: task.id.clone(),
+            service: task.service_id.clone(),
+            created: task.meta.created,
+            owner,
+        });
+    }
+    verified
 }
 
 /// `None` if there is nothing to say. In a long report, the tasks with the most targets lose some.
