@@ -42,7 +42,7 @@ pub(crate) fn label<'a>(spec: &'a docker::ServiceSpec, key: &str) -> Option<&'a 
 }
 
 fn is_true(spec: &docker::ServiceSpec, key: &str) -> bool {
-    label(spec, key).is_some_and(|value| ["1", "t", "true"].contains(&&*value.to_ascii_lowercase()))
+    label(spec, key).is_some_and(shoal_labels::is_cronjob_flag_on)
 }
 
 /// Whether the service has swarm-cronjob's labels.

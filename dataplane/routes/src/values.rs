@@ -2,7 +2,7 @@
 use crate::Scheme;
 use http::{HeaderName, HeaderValue, uri::PathAndQuery};
 use ipnetwork::IpNetwork;
-use shoal_common::{durations, parse_bool};
+use shoal_common::durations;
 use std::{net::IpAddr, str::FromStr};
 
 /// An address, or a subnet with its prefix length.
@@ -24,7 +24,8 @@ pub(crate) fn port(text: &str) -> Result<u16, String> {
 
 /// Go's `strconv.ParseBool`.
 pub(crate) fn boolean(text: &str) -> Result<bool, String> {
-    parse_bool(text.trim()).ok_or_else(|| format!("{text:?} is neither true nor false"))
+    shoal_labels::parse_traefik_flag(text)
+        .ok_or_else(|| format!("{text:?} is neither true nor false"))
 }
 
 pub(crate) fn number<T: FromStr>(text: &str) -> Result<T, String> {

@@ -23,7 +23,8 @@ pub use problem::{Problem, Weight};
 pub use spelling::resembles_guard;
 pub use table::*;
 pub use values::{
-    InvalidValue, LabelMap, Type, is_on, parse_flag, parse_integer, parse_time, read,
+    InvalidValue, LabelMap, Type, is_cronjob_flag_on, is_on, parse_flag, parse_integer, parse_time,
+    parse_traefik_flag, read,
 };
 
 /// A row of the table.

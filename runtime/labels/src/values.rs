@@ -1,6 +1,6 @@
 //! Reads a label's value by the type in its row.
 use crate::{find, word};
-use shoal_common::durations;
+use shoal_common::{durations, parse_bool};
 use std::{
     collections::{BTreeMap, HashMap},
     hash::BuildHasher,
@@ -148,6 +148,16 @@ pub fn is_on(labels: &impl LabelMap, label: &'static str) -> bool {
 /// For any other value.
 pub fn parse_flag(label: &'static str, value: &str) -> Result<bool, InvalidValue> {
     word(value).parse().map_err(|_| InvalidValue::new(label, value))
+}
+
+/// Whether a flag of swarm-cronjob is on. Like that program, it also accepts `1` and `t`.
+pub fn is_cronjob_flag_on(value: &str) -> bool {
+    ["1", "t", "true"].contains(&word(value).as_str())
+}
+
+/// Parses a flag as Traefik does, with Go's `strconv.ParseBool`.
+pub fn parse_traefik_flag(value: &str) -> Option<bool> {
+    parse_bool(value.trim())
 }
 
 /// Parses a whole number.

@@ -41,7 +41,7 @@ pub trait Spec {
     /// Whether it runs on a schedule.
     fn is_scheduled(&self) -> bool {
         self.label(SCHEDULE).is_some_and(|schedule| !schedule.trim().is_empty())
-            || self.label(CRONJOB_ENABLE).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+            || self.label(CRONJOB_ENABLE).is_some_and(shoal_labels::is_cronjob_flag_on)
     }
 }
 

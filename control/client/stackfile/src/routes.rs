@@ -2,7 +2,7 @@
 //!
 //! The labels are copied to the service. They also stay where they are, so that no task is replaced.
 
-use shoal_labels::{HTTP_HOST, HTTP_PORT, TRAEFIK_ENABLE};
+use shoal_labels::{HTTP_HOST, HTTP_PORT, TRAEFIK_ENABLE, parse_traefik_flag};
 use shoal_model::docker::{EndpointPortConfigProtocolEnum as Protocol, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +46,7 @@ pub fn defaults(spec: &ServiceSpec, name: &str, ports: &BTreeSet<u16>) -> BTreeM
     if labels.0.contains_key(HTTP_HOST) && !labels.0.contains_key(HTTP_PORT) && ports.len() <= 1 {
         added.insert(HTTP_PORT.to_owned(), lowest.clone());
     }
-    let enable = labels.0.get(TRAEFIK_ENABLE).map(|word| ["true", "t", "1"].contains(&&**word));
+    let enable = labels.0.get(TRAEFIK_ENABLE).map(|value| parse_traefik_flag(value) == Some(true));
     if enable == Some(false) {
         return added;
     }

@@ -4,8 +4,7 @@ use crate::{
     schedules::label,
     volumes::{mounts_volumes, sharing::Sharing},
 };
-use shoal_common::durations;
-use shoal_labels::{STANDBY, STANDBY_PAUSE, STANDBY_TAKEOVER};
+use shoal_labels::{STANDBY, STANDBY_PAUSE, STANDBY_TAKEOVER, parse_time};
 use shoal_model::{Service, State, Timestamp, docker, standby::Policy};
 use std::time::Duration;
 
@@ -19,9 +18,9 @@ pub(super) fn policy(spec: &docker::ServiceSpec) -> Result<Option<Policy>, Strin
     if Kind::Standby.is_declined(spec) {
         return Ok(None);
     }
-    let time = |key: &str, least: Duration, most: Duration| {
+    let time = |key: &'static str, least: Duration, most: Duration| {
         let Some(text) = label(spec, key) else { return Ok(None) };
-        let time = durations::read(text).ok();
+        let time = parse_time(key, text).ok();
         time.filter(|time| (least..=most).contains(time)).map(Some).ok_or_else(|| {
             let [least, most] = [least, most].map(protection::span);
             format!("invalid label {key}={text}: expected a time from {least} to {most}")

@@ -92,7 +92,10 @@ impl OwnLabels {
             HTTP_ALLOW => self.allowed = list(value, values::subnet)?,
             HTTP_RESOLVER if value.trim().is_empty() => return Err("it is empty".to_owned()),
             HTTP_RESOLVER => self.resolver = Some(value.trim().to_owned()),
-            HTTP_DRAIN => drop(values::duration(value)?),
+            HTTP_DRAIN => {
+                _ = shoal_labels::parse_time(HTTP_DRAIN, value)
+                    .map_err(|error| error.to_string())?
+            }
             _ if resembles_guard(label) => {
                 return Err("it is unknown, and may be an access-control label".to_owned());
             }

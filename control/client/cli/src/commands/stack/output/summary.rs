@@ -12,7 +12,7 @@ use crate::{
     text::{at, list, sort_by_name},
 };
 use serde_json::Value;
-use shoal_labels::{HTTP_HOST, TRAEFIK_ENABLE, is_true};
+use shoal_labels::{HTTP_HOST, TRAEFIK_ENABLE, parse_traefik_flag};
 use shoal_routes::{Reach, ServiceLabels};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,7 +109,10 @@ fn routed_hosts(service: &Value) -> BTreeSet<String> {
     let labels = labels.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)));
     let mut labels = Vec::from_iter(labels);
     // `Reach` counts Traefik's labels even where they are disabled.
-    if !labels.iter().any(|(name, value)| *name == TRAEFIK_ENABLE && is_true(value)) {
+    if !labels
+        .iter()
+        .any(|(name, value)| *name == TRAEFIK_ENABLE && parse_traefik_flag(value) == Some(true))
+    {
         labels.retain(|(name, _)| *name == HTTP_HOST);
     }
     let service = ServiceLabels { name: at(service, "/Spec/Name"), labels, ..Default::default() };
