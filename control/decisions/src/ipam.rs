@@ -78,7 +78,9 @@ pub(crate) fn host_number(network: &Network, address: IpAddr) -> Option<u32> {
 pub fn check_ipam(request: &docker::NetworkCreateRequest) -> Result<(), String> {
     for config in configs(request) {
         let (range, mut addresses) = (given(&config.ip_range), addresses(config));
-        let Some(subnet) = given(&config.subnet) else {
+        let is_size =
+            |text: &&str| text.parse::<IpNetwork>().is_ok_and(|net| net.ip().is_unspecified());
+        let Some(subnet) = given(&config.subnet).filter(|text| !is_size(text)) else {
             if range.is_some() || addresses.next().is_some() {
                 return Err(
                     "an address range, a gateway and auxiliary addresses need a subnet".to_owned()

@@ -78,7 +78,20 @@ pub fn allocate_subnet(
         };
         let net: IpNetwork =
             text.parse().map_err(|_| invalid("write it as address/prefix, like 10.9.0.0/24"))?;
+        // An unspecified address asks only for a size.
+        let is_size = net.ip().is_unspecified();
         match net {
+            IpNetwork::V4(net)
+                if v4.is_none() && is_size && (8..=MAX_PREFIX_V4).contains(&net.prefix()) =>
+            {
+                v4 = Some(free_v4(state, spec, &cluster.address_pools, net.prefix())?);
+            }
+            IpNetwork::V6(net) if v6.is_none() && is_size => {
+                if net.prefix() != PREFIX_V6 {
+                    return Err(invalid("an overlay's IPv6 subnet from the pool is always a /64"));
+                }
+                v6 = Some(free_v6(state, cluster.ipv6_pool)?);
+            }
             IpNetwork::V4(net) if v4.is_none() => v4 = Some(requested_v4(state, spec, text, net)?),
             IpNetwork::V6(net) if v6.is_none() => v6 = Some(requested_v6(state, text, net)?),
             _ => return Err(invalid("a network has one subnet of each IP version")),

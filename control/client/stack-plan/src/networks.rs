@@ -118,7 +118,14 @@ fn satisfies(present: &IpamConfig, wanted: &IpamConfig) -> bool {
         address.parse::<IpAddr>().ok().zip(length.parse::<u8>().ok())
     };
     let reserved = |config: &IpamConfig| config.auxiliary_addresses.clone().unwrap_or_default();
-    parsed(present) == parsed(wanted)
+    let is_same_subnet = match (parsed(present), parsed(wanted)) {
+        // An unspecified address asks only for a size.
+        (Some((address, size)), Some((any, wanted_size))) if any.is_unspecified() => {
+            address.is_ipv4() == any.is_ipv4() && size == wanted_size
+        }
+        (present, wanted) => present == wanted,
+    };
+    is_same_subnet
         && (wanted.gateway.is_none() || wanted.gateway == present.gateway)
         && wanted.ip_range == present.ip_range
         && reserved(wanted) == reserved(present)

@@ -72,7 +72,7 @@ pub(crate) fn candidates(
             _ => warnings.extend(options::check(key, value, request.internal == Some(true))?),
         }
     }
-    let Addresses { subnet, range, subnet6, ipam, mut plugins } =
+    let Addresses { subnet, range, subnet6, size, size6, ipam, mut plugins } =
         addresses(request.ipam.unwrap_or_default())?;
     plugins.driver = plugin;
     if plugins.ipam.as_deref() == Some(NULL_IPAM) && plugins.driver.is_none() {
@@ -100,14 +100,17 @@ pub(crate) fn candidates(
         })
     });
     avoided6.extend(&space.used6);
-    let free6 = |id: &str| subnets::free6(&space.pools, &avoided6, id);
+    let pools = subnets::resized(&space.pools, size, size6);
+    let free6 = |id: &str| {
+        let free = subnets::free6(&pools, &avoided6, id);
+        subnets::with_size6(free, size6.unwrap_or(free.prefix()))
+    };
     let subnet6 = v6.then(|| subnet6.unwrap_or_else(|| free6(&id)));
     let subnets = match subnet {
         None => {
-            let mut free =
-                subnets::unrouted(&space.pools, &space.used, &subnets::v4(&space.routed));
+            let mut free = subnets::unrouted(&pools, &space.used, &subnets::v4(&space.routed));
             if free.is_empty() {
-                free = subnets::free(&space.pools, &space.used);
+                free = subnets::free(&pools, &space.used);
                 warnings.push(
                     "the host has routes to all free subnets of the address pools, so containers on \
                      this network do not reach some machines: name a --subnet"
@@ -272,6 +275,18 @@ mod tests {
         assert_eq!(all[0].subnet.to_string(), "172.20.0.0/16");
         assert_eq!((all[0].name.as_str(), all[0].labels["a"].as_str()), ("app_default", "b"));
         assert_eq!(all[0].subnet6, None);
+    }
+
+    #[test]
+    fn an_unspecified_subnet_asks_only_for_its_size() {
+        let request = |configs: Value| {
+            read(json!({ "Name": "app", "EnableIPv6": true, "IPAM": { "Config": configs } }))
+        };
+        let (all, _) = request(json!([{ "Subnet": "0.0.0.0/27" }, { "Subnet": "::/80" }])).unwrap();
+        assert_eq!(all[0].subnet.to_string(), "172.20.0.0/27");
+        assert_eq!(all[0].subnet6.unwrap().to_string(), "fdab:abab:abab::/80");
+        assert!(request(json!([{ "Subnet": "0.0.0.0/27", "Gateway": "0.0.0.1" }])).is_err());
+        assert!(request(json!([{ "Subnet": "0.0.0.0/27" }, { "Subnet": "10.1.0.0/24" }])).is_err());
     }
 
     #[test]

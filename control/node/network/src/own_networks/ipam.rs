@@ -8,7 +8,7 @@ use shoal_model::docker;
 use crate::PluginSettings;
 use crate::error::{NetworkError, invalid, refused};
 use crate::networks::IpamChoices;
-use crate::own_networks::subnets::MAX_PREFIX;
+use crate::own_networks::subnets::{MAX_PREFIX, MAX_PREFIX6, PRIVATE_PREFIX6};
 use crate::plugins::settings::NULL_IPAM;
 
 /// What a request says about the addresses of a network.
@@ -17,12 +17,16 @@ pub(crate) struct Addresses {
     pub(crate) subnet: Option<Ipv4Network>,
     pub(crate) range: Option<Ipv4Network>,
     pub(crate) subnet6: Option<Ipv6Network>,
+    /// The prefix lengths of subnets that the node should choose, written as `0.0.0.0/24` and `::/64`.
+    pub(crate) size: Option<u8>,
+    pub(crate) size6: Option<u8>,
     pub(crate) ipam: IpamChoices,
     /// The IPAM driver and its options.
     pub(crate) plugins: PluginSettings,
 }
 
 const WHY_OWN: &str = "Shoal assigns the addresses itself, by --subnet and --ip-range";
+const WHY_ONE: &str = "a network has one gateway; use a larger subnet, or several networks";
 
 /// Reads and checks them.
 pub(crate) fn addresses(ipam: docker::Ipam) -> Result<Addresses, NetworkError> {
@@ -56,6 +60,19 @@ pub(crate) fn addresses(ipam: docker::Ipam) -> Result<Addresses, NetworkError> {
             return invalid("the IPAM driver null has no subnets: the network's driver has them");
         }
         check_subnet(subnet)?;
+        if subnet.ip().is_unspecified() && all.plugins.ipam.is_none() {
+            let has_others = config.auxiliary_addresses.is_some_and(|list| !list.is_empty());
+            if range.is_some() || gateway.is_some() || has_others {
+                return invalid(format!(
+                    "invalid network config:\nan ip-range, gateway or auxiliary address needs a subnet, and {subnet} is only a size"
+                ));
+            }
+            let size = if subnet.is_ipv4() { &mut all.size } else { &mut all.size6 };
+            if size.replace(subnet.prefix()).is_some() {
+                return refused("more than one subnet of an address family", WHY_ONE);
+            }
+            continue;
+        }
         let range = range.map(|range| ip_range(&range, subnet)).transpose()?;
         let gateway =
             gateway.map(|gateway| own_address("gateway", &gateway, subnet)).transpose()?;
@@ -86,11 +103,11 @@ pub(crate) fn addresses(ipam: docker::Ipam) -> Result<Addresses, NetworkError> {
                     IpAddr::V4(_) => None,
                 });
             }
-            _ => {
-                let why = "a network has one gateway; use a larger subnet, or several networks";
-                return refused("more than one subnet of an address family", why);
-            }
+            _ => return refused("more than one subnet of an address family", WHY_ONE),
         }
+    }
+    if all.size.and(all.subnet).is_some() || all.size6.and(all.subnet6).is_some() {
+        return refused("more than one subnet of an address family", WHY_ONE);
     }
     all.ipam.auxiliary.sort();
     Ok(all)
@@ -107,6 +124,14 @@ fn check_subnet(subnet: IpNetwork) -> Result<(), NetworkError> {
         return invalid(format!(
             "invalid subnet {subnet}: its prefix must be from 1 to {MAX_PREFIX}, as network, \
              gateway and broadcast take an address each"
+        ));
+    }
+    if subnet.is_ipv6()
+        && network.is_unspecified()
+        && !(PRIVATE_PREFIX6..=MAX_PREFIX6).contains(&prefix)
+    {
+        return invalid(format!(
+            "invalid subnet {subnet}: its prefix must be from {PRIVATE_PREFIX6} to {MAX_PREFIX6}"
         ));
     }
     Ok(())

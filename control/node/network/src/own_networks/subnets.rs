@@ -41,6 +41,8 @@ const SITE_PREFIX: u8 = 16;
 pub(crate) const MAX_PREFIX: u8 = 30;
 /// The same for IPv6.
 pub(crate) const MAX_PREFIX6: u8 = 126;
+/// Length of the random part of a private IPv6 prefix (RFC 4193).
+pub(crate) const PRIVATE_PREFIX6: u8 = 48;
 /// Maximum number of free subnets that are tried for a network. It covers the default pools,
 /// because one overlay can overlap hundreds of their subnets.
 const MAX_TRIED: usize = 1_024;
@@ -77,6 +79,21 @@ pub(crate) fn default_bridge_pools() -> Vec<AddressPool> {
 
 fn parse_pools(pools: &[&str]) -> Vec<AddressPool> {
     pools.iter().map(|pool| pool.parse().expect("the built-in pools are valid")).collect()
+}
+
+/// The pools with subnets of another size, without those that are too small for it. `None` keeps a
+/// family's pools as they are.
+pub(crate) fn resized(pools: &[AddressPool], v4: Option<u8>, v6: Option<u8>) -> Vec<AddressPool> {
+    let resize = |pool: &AddressPool| {
+        let size = if pool.base.is_ipv4() { v4 } else { v6 }.unwrap_or(pool.size);
+        (size >= pool.base.prefix()).then_some(AddressPool { base: pool.base, size })
+    };
+    pools.iter().filter_map(resize).collect()
+}
+
+/// The subnet with this prefix length that begins at the same address.
+pub(crate) fn with_size6(subnet: Ipv6Network, size: u8) -> Ipv6Network {
+    network6((subnet.network(), size))
 }
 
 /// The free subnets that the host has no route to. Among the default pools, those next to such a
