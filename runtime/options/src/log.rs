@@ -219,11 +219,11 @@ impl LogConfig {
             "cache-disabled" if !files => self.kept = !flag()?,
             // Docker accepts these for every driver. Drivers that write files need no cache.
             "cache-max-size" | "cache-max-file" | "cache-compress" | "cache-disabled" => {}
-            "labels" if self.has_attributes() => self.attributes.labels = list(),
-            "labels-regex" if self.has_attributes() => self.attributes.labels_regex = given(),
-            "env" if self.has_attributes() => self.attributes.env = list(),
-            "env-regex" if self.has_attributes() => self.attributes.env_regex = given(),
-            "tag" if self.has_attributes() => self.tag = given(),
+            "labels" => self.attributes.labels = list(),
+            "labels-regex" => self.attributes.labels_regex = given(),
+            "env" => self.attributes.env = list(),
+            "env-regex" => self.attributes.env_regex = given(),
+            "tag" => self.tag = given(),
             "mode" => match value {
                 "" | "blocking" => {}
                 "non-blocking" => self.buffer = self.buffer.or(Some(BUFFER)),
@@ -258,11 +258,6 @@ impl LogConfig {
             LogDriver::Fluentd => Fluentd::has_option(key),
             _ => false,
         }
-    }
-
-    /// Whether the driver's entries have labels, variables and a tag.
-    fn has_attributes(&self) -> bool {
-        self.driver != LogDriver::Local
     }
 
     fn check_compression(&mut self) -> Result<(), String> {
@@ -357,7 +352,7 @@ mod tests {
             ("json-file", &[("compress", "yes"), ("max-size", "1m")], "compress=yes"),
             ("json-file", &[("max-buffer-size", "1m")], "only supported with mode=non-blocking"),
             ("json-file", &[("syslog-facility", "user")], "unknown log opt 'syslog-facility'"),
-            ("local", &[("labels", "a")], "unknown log opt 'labels' for local"),
+            ("local", &[("gelf-address", "a")], "unknown log opt 'gelf-address' for local"),
             ("journald", &[("max-size", "1m")], "unknown log opt 'max-size' for journald"),
             ("journald", &[("labels-regex", "(")], "not a regular expression"),
             ("syslog", &[("syslog-facility", "mine")], "syslog-facility=mine"),
