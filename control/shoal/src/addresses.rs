@@ -61,6 +61,16 @@ pub(crate) async fn advertise(
             "advertise address must be a non-zero IP address or network interface (with optional port number)",
         ));
     }
+    if is_of_containers(links, ip).await? {
+        let own = links.likely_address(&EXCLUDED_DEVICES).await.map_err(unknown)?;
+        let own = own.ok_or_else(|| {
+            invalid(format!(
+                "{ip} is the gateway of a container network: specify an address of the host"
+            ))
+        })?;
+        tracing::warn!(given = %ip, %own, "no other host reaches a container network's gateway; advertising the host's address");
+        return Ok(SocketAddr::new(own, port.unwrap_or(listen.port())));
+    }
     // Loopback suits a swarm of one node, which then does not depend on the host's other addresses.
     if !ip.is_loopback() && !is_global_unicast(ip) {
         return Err(invalid(format!(
@@ -69,6 +79,14 @@ pub(crate) async fn advertise(
         )));
     }
     Ok(SocketAddr::new(ip, port.unwrap_or(listen.port())))
+}
+
+/// Whether this is the host's address on a network of its containers. Installers that pick the first
+/// private address skip Docker's bridges by their names, but do not know Shoal's interface.
+async fn is_of_containers(links: &Links, address: IpAddr) -> Result<bool, ControlError> {
+    let all = links.node_addresses(&[]).await.map_err(unknown)?;
+    let holders: Vec<&HostAddress> = all.iter().filter(|own| own.address == address).collect();
+    Ok(!holders.is_empty() && holders.iter().all(|own| own.ifname == HOST_VETH_PEER))
 }
 
 /// The address at which other nodes reach the overlay, as given, and its port if one is given.
