@@ -178,6 +178,9 @@ pub(crate) struct DaemonArguments {
     /// The settings of the configuration file, as flags.
     #[arg(skip)]
     pub(crate) flags_of_file: Vec<std::ffi::OsString>,
+    /// What is ignored in Docker's daemon.json.
+    #[arg(skip)]
+    pub(crate) file_warning: Option<String>,
     /// Apply the host's firewall, such as a VPN kill switch, to containers' outgoing connections.
     /// Default: false
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]

@@ -2,6 +2,7 @@
 //!
 //! The file's keys are turned into flags, and all flags are parsed together. So a value in the file
 //! is checked like one on the command line, and a new flag needs nothing here.
+mod dockers_file;
 mod file;
 
 use crate::arguments::{DaemonArguments, fixed::is_fixed};
@@ -66,13 +67,15 @@ pub(crate) struct Configuration {
     command: Command,
     given: Vec<OsString>,
     file: PathBuf,
+    /// Docker's own file, if it counts on this host.
+    dockers_file: Option<PathBuf>,
 }
 
 impl Configuration {
     /// `command` is the whole program's, and `given` its arguments, beginning with its name. A file
     /// that is not named there may be missing.
     pub(crate) fn new(command: Command, given: Vec<OsString>, file: PathBuf) -> Configuration {
-        Configuration { command, given, file }
+        Configuration { command, given, file, dockers_file: None }
     }
 
     /// The settings of a command line alone, without any file.
@@ -92,6 +95,20 @@ impl Configuration {
 
     /// Like [`Self::read`], with the settings as they were given.
     pub(crate) fn read_with_values(&self) -> Result<(DaemonArguments, Values)> {
+        let (mut own, values) = self.read_own()?;
+        let Some(path) = &self.dockers_file else { return Ok((own, values)) };
+        match self.add_dockers_settings(path, &own) {
+            Ok(Some(completed)) => return Ok(completed),
+            Ok(None) => {}
+            // A file that Docker has left behind must not keep the daemon from starting.
+            Err(error) => {
+                own.file_warning = Some(format!("{} is ignored: {error:#}", path.display()))
+            }
+        }
+        Ok((own, values))
+    }
+
+    fn read_own(&self) -> Result<(DaemonArguments, Values)> {
         let given = self.parse(Vec::new())?;
         let text = match fs::read(&self.file) {
             Err(e) if e.kind() == ErrorKind::NotFound && !is_given(&given, "config_file") => {

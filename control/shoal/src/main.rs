@@ -137,7 +137,8 @@ fn main() -> ExitCode {
         match cli.command {
             Command::Daemon(given) => {
                 let all = std::env::args_os().collect();
-                let configuration = Configuration::new(Cli::command(), all, given.config_file);
+                let configuration =
+                    Configuration::new(Cli::command(), all, given.config_file).with_dockers_file();
                 let arguments = configuration.read()?;
                 if arguments.validate {
                     arguments.check()?;

@@ -45,6 +45,14 @@ impl File {
         all
     }
 
+    /// Removes all other keys, and returns them.
+    pub(super) fn keep_only(&mut self, keys: &[&str]) -> Vec<String> {
+        let others = self.settings.keys().filter(|key| !keys.contains(&key.as_str()));
+        let others: Vec<String> = others.cloned().collect();
+        self.settings.retain(|key, _| !others.contains(key));
+        others
+    }
+
     /// ` (line N)` for the line in which a key is.
     pub(super) fn line_of(&self, key: &str) -> String {
         let quoted = format!("\"{key}\"");

@@ -62,6 +62,10 @@ impl ApiSockets {
             .context("could not parse GenericResource")?;
         let served = self.hosts.iter().chain(&arguments.cluster_hosts);
         daemon.warnings = served.filter_map(|host| sockets::warning(host, access)).collect();
+        if let Some(warning) = &arguments.file_warning {
+            tracing::warn!("{warning}");
+            daemon.warnings.push(format!("WARNING: {warning}"));
+        }
         daemon.verifies_clients = matches!(access, TcpAccess::Tls { verifies: true, .. })
             && self.listeners.iter().any(|listener| matches!(listener, Listener::Tls(..)));
         if let Some(state) = self.docker_host.as_ref().and_then(DockerHost::state) {
