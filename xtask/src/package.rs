@@ -34,9 +34,10 @@ pub(crate) use version::is_build_of;
 const SETTINGS: &str = "etc/shoal/daemon.json";
 
 /// Files in `xtask/packaging/`, and where they are installed.
-const FILES: [(&str, &str); 12] = [
+const FILES: [(&str, &str); 13] = [
     ("apparmor.profile", "etc/apparmor.d/shoal"),
     ("daemon.json", SETTINGS),
+    ("docker-alias", "usr/lib/systemd/system-generators/shoal-docker-alias"),
     ("firewalls/etc/fail2ban/action.d/shoal.conf", "etc/fail2ban/action.d/shoal.conf"),
     ("firewalls/etc/ufw/applications.d/shoal", "etc/ufw/applications.d/shoal"),
     ("firewalls/usr/lib/firewalld/services/shoal.xml", "usr/lib/firewalld/services/shoal.xml"),
@@ -214,6 +215,8 @@ fn copy_files(from: &Path, tree: &Path) -> anyhow::Result<()> {
         let file = from.join(file);
         if from == packaging() || file.exists() {
             write(&tree.join(to), &read(&file)?)?;
+            // The generator is a program.
+            fs::set_permissions(tree.join(to), fs::metadata(&file)?.permissions())?;
         }
     }
     Ok(())
