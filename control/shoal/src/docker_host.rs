@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use shoal_decisions::DockerPresence;
 use std::{
     fs, io,
-    path::{Path, PathBuf, absolute},
+    path::{Component, Path, PathBuf, absolute},
     process,
 };
 
@@ -84,7 +84,11 @@ impl DockerHost {
 
     /// The state directory that clients see as `DockerRootDir`. `None` if it belongs to Docker.
     pub(crate) fn state(&self) -> Option<&Path> {
-        let leads_here = fs::read_link(&self.paths.state).is_ok_and(|to| to == self.link);
+        let state = &self.paths.state;
+        // Earlier versions made an absolute link.
+        let is_own =
+            |to: PathBuf| to == self.link || relative(&self.link, state).is_ok_and(|own| own == to);
+        let leads_here = fs::read_link(state).is_ok_and(is_own);
         leads_here.then_some(&self.paths.state)
     }
 
@@ -102,9 +106,14 @@ impl DockerHost {
 
     fn link_state(&self, data_root: &Path) -> Result<()> {
         let state = &self.paths.state;
-        replace_link(data_root, &self.link)
+        relative(data_root, &self.link)
+            .and_then(|to| replace_link(&to, &self.link))
             .with_context(|| format!("link {}", self.link.display()))?;
-        match std::os::unix::fs::symlink(&self.link, state) {
+        let link = |to: PathBuf| match self.state() {
+            Some(_) => replace_link(&to, state),
+            None => std::os::unix::fs::symlink(to, state),
+        };
+        match relative(&self.link, state).and_then(link) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
                 if self.state().is_none() {
                     tracing::info!(
@@ -167,6 +176,17 @@ fn link_docker_names(data_root: &Path) -> Result<()> {
     fs::create_dir_all(&volumes).with_context(|| format!("create {}", volumes.display()))
 }
 
+/// The way from `link` to `target`. A relative link also works in a container that mounts the host's
+/// root directory, as at `/host`.
+fn relative(target: &Path, link: &Path) -> io::Result<PathBuf> {
+    let directory = |path: &Path| fs::canonicalize(path.parent().unwrap_or(path));
+    let to = directory(target)?.join(target.file_name().unwrap_or_default());
+    let from = directory(link)?;
+    let common = from.components().zip(to.components()).take_while(|(a, b)| a == b).count();
+    let up = from.components().skip(common).map(|_| Component::ParentDir);
+    Ok(up.chain(to.components().skip(common)).collect())
+}
+
 fn replace_link(to: &Path, link: &Path) -> io::Result<()> {
     if fs::read_link(link).is_ok_and(|now| now == to) {
         return Ok(());
@@ -224,6 +244,18 @@ mod tests {
             assert!(fs::symlink_metadata(root.0.join("var/lib/docker")).is_err());
         }
         assert!(root.has("var/lib/shoal/containers"));
+    }
+
+    #[tokio::test]
+    async fn the_link_works_where_the_root_directory_is_mounted_elsewhere() {
+        let root = Root::new("mounted");
+        // As a killed daemon of an earlier version leaves it.
+        let link = root.0.join("run/shoal/data-root");
+        std::os::unix::fs::symlink(link, root.0.join("var/lib/docker")).unwrap();
+        std::mem::forget(root.claim().await.unwrap());
+        let moved = Root(root.0.with_extension("host"));
+        fs::rename(&root.0, &moved.0).unwrap();
+        assert!(moved.has("var/lib/docker/containers"));
     }
 
     #[tokio::test]
