@@ -121,8 +121,12 @@ pub(super) fn complete_template(template: &mut docker::TaskSpec) {
         container.isolation.get_or_insert(docker::TaskSpecContainerSpecIsolationEnum::DEFAULT);
     }
     let resources = template.resources.get_or_insert_default();
-    resources.limits.get_or_insert_default();
-    resources.reservations.get_or_insert_default();
+    // Docker's client sends both even if they are empty. A client that sets only one, as Terraform
+    // does, would take an added one for a change.
+    if resources.limits.is_none() && resources.reservations.is_none() {
+        resources.limits = Some(Default::default());
+        resources.reservations = Some(Default::default());
+    }
     template.placement.get_or_insert_default();
     if let Some(restart) = &mut template.restart_policy {
         restart.condition.get_or_insert(docker::TaskSpecRestartPolicyConditionEnum::ANY);
