@@ -38,6 +38,7 @@ pub(crate) fn gather(data_root: &Path, exec_root: &Path, settings: DaemonSetting
         memory_bytes: memory_bytes(),
         has_ipv6: has_ipv6(),
         data_root: PathBuf::from(data_root),
+        own_data_root: PathBuf::from(data_root),
         exec_root: PathBuf::from(exec_root),
         settings: Arc::new(RwLock::new(settings)),
         plugins: plugins(has_journal()),

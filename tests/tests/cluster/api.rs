@@ -11,7 +11,7 @@ fn version_and_info_name_the_server() {
     let cluster = cluster();
     let scene = Scene::on(&cluster);
     let version = scene.docker(&["version", "--format", "{{.Server.APIVersion}}"]);
-    assert_eq!(version, "1.51");
+    assert_eq!(version, "1.53");
     let info = scene.docker(&["info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.Nodes}}"]);
     assert!(info.starts_with("active "), "{info}");
     let worker = cluster.node(1).docker(&["info", "--format", "{{.Swarm.ControlAvailable}}"]);

@@ -2,10 +2,13 @@
 use crate::{error::ApiError, stream};
 
 /// Newest API version: the one of [`ENGINE_VERSION`].
-pub(crate) const API_VERSION: ApiVersion = ApiVersion(1, 51);
+pub(crate) const API_VERSION: ApiVersion = ApiVersion(1, 53);
 /// The version of Docker's engine that this API corresponds to. Clients choose features by it, and
 /// some refuse one below 1.0. Shoal's own version is a component of `GET /version`.
-pub(crate) const ENGINE_VERSION: &str = "28.5.2";
+pub(crate) const ENGINE_VERSION: &str = "29.2.1";
+/// First API version of Docker 29. Shoal adds its fields, but keeps those that it has dropped: a request
+/// without a version gets the newest one, and existing programs read them.
+pub(crate) const DOCKER_29: ApiVersion = ApiVersion(1, 52);
 /// Oldest API version accepted: docker-py and Ansible's modules use it.
 pub(crate) const MIN_API_VERSION: ApiVersion = ApiVersion(1, 24);
 
@@ -74,13 +77,13 @@ mod tests {
         );
         assert_eq!(
             check_version("9.99").unwrap_err().message,
-            "client version 9.99 is too new. Maximum supported API version is 1.51"
+            "client version 9.99 is too new. Maximum supported API version is 1.53"
         );
         assert!(check_version("1.99999999").is_err());
     }
 
     #[test]
     fn the_header_names_the_newest_version() {
-        assert_eq!(API_VERSION.to_string(), "1.51");
+        assert_eq!(API_VERSION.to_string(), "1.53");
     }
 }

@@ -33,8 +33,10 @@ pub struct DaemonInfo {
     pub memory_bytes: i64,
     /// Whether the host has IPv6, so that ports are also published on its IPv6 addresses.
     pub has_ipv6: bool,
-    /// State directory.
+    /// State directory, as clients see it. It may be a link at Docker's path.
     pub data_root: PathBuf,
+    /// The same directory, as the runtime names it.
+    pub own_data_root: PathBuf,
     /// Run-time directory.
     pub exec_root: PathBuf,
     /// Settings, which clones share.

@@ -1,4 +1,4 @@
-//! Serves the Docker Engine API (1.24 to 1.51), Shoal's own routes and the web UI over HTTP. The
+//! Serves the Docker Engine API (1.24 to 1.53), Shoal's own routes and the web UI over HTTP. The
 //! daemon starts it on every node. It must not write the cluster's state directly: every change is
 //! a call to a manager.
 //!

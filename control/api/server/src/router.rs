@@ -103,7 +103,7 @@ async fn respond(
     if ctx.ui {
         browser::protect(headers);
     }
-    headers.insert("Api-Version", HeaderValue::from_static("1.51"));
+    headers.insert("Api-Version", HeaderValue::from_static("1.53"));
     headers.insert("Docker-Experimental", HeaderValue::from_static("false"));
     headers.insert("Ostype", HeaderValue::from_static("linux"));
     if let Ok(server) = HeaderValue::from_str(&server) {

@@ -210,6 +210,7 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
             memory_bytes: 4 << 30,
             has_ipv6: true,
             data_root: dir.to_owned(),
+            own_data_root: dir.to_owned(),
             exec_root: dir.to_owned(),
             settings: Default::default(),
             plugins: Vec::new(),

@@ -101,6 +101,17 @@ impl Standalone {
     }
 }
 
+/// Whether a container does not run, and `network` is its network mode. Portainer disconnects such a
+/// container before it recreates it. As in Docker, the mode applies again at the next start.
+fn is_own_mode_of_stopped(info: &ContainerInfo, request: &Request, network: &str) -> bool {
+    let is_mode = match NetworkMode::of(request) {
+        NetworkMode::Host => network == "host",
+        NetworkMode::None => network == "none",
+        NetworkMode::Container(_) | NetworkMode::Networks => false,
+    };
+    is_mode && !is_running(info)
+}
+
 impl Shared {
     async fn connect(
         &self,
@@ -112,6 +123,9 @@ impl Shared {
         let _busy = slot.busy.lock().await;
         let info = self.runtime.inspect(id)?;
         let old = request_of(&info)?;
+        if is_own_mode_of_stopped(&info, &old, reference) {
+            return Ok(());
+        }
         endpoints::check(reference, &settings)?;
         match NetworkMode::of(&old) {
             NetworkMode::Networks => {}
@@ -189,6 +203,9 @@ impl Shared {
         let _busy = slot.busy.lock().await;
         let info = self.runtime.inspect(id)?;
         let old = request_of(&info)?;
+        if is_own_mode_of_stopped(&info, &old, reference) {
+            return Ok(());
+        }
         if reference == "host" && NetworkMode::of(&old) == NetworkMode::Host {
             return invalid(
                 "cannot disconnect container from host network - container was created in host network mode",

@@ -163,6 +163,16 @@ fn time(t: Option<DateTime<Utc>>) -> String {
     nanos.map_or_else(|| times::ZERO.to_owned(), |n| times::rfc3339(Timestamp(n)))
 }
 
+/// A container's `Health` in a list.
+pub(crate) fn health_summary(container: &ContainerInfo) -> Value {
+    match &container.health {
+        Some(health) => {
+            json!({ "Status": health.status.as_str(), "FailingStreak": health.failing_streak })
+        }
+        None => json!({ "Status": "none", "FailingStreak": 0 }),
+    }
+}
+
 /// `Up 5 minutes (healthy)`, `Exited (0) 2 seconds ago`, `Created`.
 fn status(c: &ContainerInfo, now: DateTime<Utc>) -> String {
     let since = |t: Option<DateTime<Utc>>| {

@@ -2,9 +2,12 @@
 pub(crate) mod canonical;
 pub(crate) mod containers;
 pub(crate) mod dependencies;
+pub(crate) mod disk_usage;
+pub(crate) mod network_status;
 pub(crate) mod networks;
 pub(crate) mod node_networks;
 pub(crate) mod nodes;
+pub(crate) mod paths;
 pub(crate) mod preview;
 pub(crate) mod registries;
 pub(crate) mod services;

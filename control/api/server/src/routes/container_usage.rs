@@ -1,9 +1,9 @@
 //! What containers use of the host: statistics, processes and disk space.
 use super::{methods::get, ok};
 use crate::{
-    api_version::ApiVersion,
+    api_version::{ApiVersion, DOCKER_29},
     context::ApiContext,
-    convert::stats::stats as convert,
+    convert::stats::stats as convert_stats,
     error::{Answer, ApiError},
     params::Params,
     stream,
@@ -14,7 +14,7 @@ use axum::{
     extract::{Path, State},
 };
 use futures_util::stream::unfold;
-use serde_json::json;
+use serde_json::{Value, json};
 use shoal_containers::{RuntimeError, Stats};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::sleep;
@@ -41,7 +41,7 @@ async fn stats(
         return Err(ApiError::bad("cannot have stream=true and one-shot=true"));
     }
     if streams {
-        return Ok(follow(ctx, container.id));
+        return Ok(follow(ctx, container.id, version));
     }
     let (mut before, mut now) = (Stats::default(), read(&ctx, &container.id).await?);
     if !one_shot && now != before {
@@ -49,20 +49,28 @@ async fn stats(
         sleep(INTERVAL).await;
         now = read(&ctx, &container.id).await?;
     }
-    Ok(ok(convert(&container.id, &container.name, &now, &before)))
+    Ok(ok(convert(&container.id, &container.name, &now, &before, version)))
 }
 
 /// Sends statistics every second until the container is removed.
-fn follow(ctx: ApiContext, id: String) -> axum::response::Response {
+fn follow(ctx: ApiContext, id: String, version: ApiVersion) -> axum::response::Response {
     let start = (ctx, id, Stats::default(), Duration::ZERO);
-    let lines = unfold(start, async |(ctx, id, before, pause)| {
+    let lines = unfold(start, move |(ctx, id, before, pause)| async move {
         sleep(pause).await;
         let name = ctx.runtime.inspect(&id).ok()?.name;
         let now = read(&ctx, &id).await.ok()?;
-        let line = format!("{}\n", convert(&id, &name, &now, &before));
+        let line = format!("{}\n", convert(&id, &name, &now, &before, version));
         Some((Bytes::from(line), (ctx, id, now, INTERVAL)))
     });
     stream::streaming("application/json", lines)
+}
+
+fn convert(id: &str, name: &str, now: &Stats, before: &Stats, version: ApiVersion) -> Value {
+    let mut shown = convert_stats(id, name, now, before);
+    if version >= DOCKER_29 {
+        shown["os_type"] = "linux".into();
+    }
+    shown
 }
 
 /// Statistics of a container; empty if it does not run.

@@ -1,6 +1,7 @@
 //! The stream of events.
 use super::methods::get;
 use crate::{
+    api_version::{ApiVersion, DOCKER_29},
     context::ApiContext,
     error::{Answer, ApiError},
     events::{Event, EventFilter, Notice, now},
@@ -8,10 +9,10 @@ use crate::{
     stream::time_param,
 };
 use axum::{
-    Router,
+    Extension, Router,
     body::{Body, Bytes},
     extract::State,
-    http::{StatusCode, header},
+    http::{HeaderMap, StatusCode, header},
     response::IntoResponse,
 };
 use futures_util::{StreamExt, stream};
@@ -26,7 +27,13 @@ pub(super) fn routes() -> Router<ApiContext> {
     Router::new().route("/events", get(events))
 }
 
-async fn events(State(ctx): State<ApiContext>, params: Params) -> Answer {
+async fn events(
+    State(ctx): State<ApiContext>,
+    Extension(version): Extension<ApiVersion>,
+    headers: HeaderMap,
+    params: Params,
+) -> Answer {
+    let format = Format::negotiate(version, &headers);
     let (since, until) = (time_param(&params, "since")?, time_param(&params, "until")?);
     if let (Some(after), Some(before)) = (since, until)
         && before < after
@@ -44,17 +51,49 @@ async fn events(State(ctx): State<ApiContext>, params: Params) -> Answer {
     let asked_for_past = since.is_some() || until.is_some();
     let past = kept.into_iter().filter(|event| asked_for_past && filter.includes_past(event));
     let past: Vec<_> = past.collect();
-    let past = stream::iter(past).map(|event| Ok::<_, io::Error>(line(&event)));
+    let past = stream::iter(past).map(move |event| Ok::<_, io::Error>(format.line(&event)));
     let left = until.map(|until| until.since(now)).map(|left| Instant::now() + left);
     let body = match until.is_some_and(|until: Timestamp| until < now) {
         true => Body::from_stream(past),
-        false => Body::from_stream(past.chain(live(receiver, filter, left))),
+        false => Body::from_stream(past.chain(live(receiver, filter, left, format))),
     };
-    Ok((StatusCode::OK, [(header::CONTENT_TYPE, "application/json")], body).into_response())
+    Ok((StatusCode::OK, [(header::CONTENT_TYPE, format.content_type)], body).into_response())
 }
 
-fn line(event: &Event) -> Bytes {
-    Bytes::from(format!("{}\n", event.json()))
+/// How events are separated.
+#[derive(Clone, Copy)]
+struct Format {
+    content_type: &'static str,
+    /// What comes before each event.
+    separator: &'static str,
+}
+
+impl Format {
+    const PLAIN: Format = Format { content_type: "application/json", separator: "" };
+    const OFFERED: [Format; 3] = [
+        Format { content_type: "application/x-ndjson", separator: "" },
+        Format { content_type: "application/jsonl", separator: "" },
+        // RFC 7464.
+        Format { content_type: "application/json-seq", separator: "\u{1e}" },
+    ];
+
+    /// The first of the offered formats that the client lists.
+    fn negotiate(version: ApiVersion, headers: &HeaderMap) -> Format {
+        if version < DOCKER_29 {
+            return Format::PLAIN;
+        }
+        let lists = headers.get_all(header::ACCEPT).iter().filter_map(|list| list.to_str().ok());
+        let mut accepted =
+            lists.flat_map(|list| list.split(',')).filter_map(|entry| entry.split(';').next());
+        let offered = |name: &str| {
+            Format::OFFERED.into_iter().find(|format| format.content_type == name.trim())
+        };
+        accepted.find_map(offered).unwrap_or(Format::PLAIN)
+    }
+
+    fn line(self, event: &Event) -> Bytes {
+        Bytes::from(format!("{}{}\n", self.separator, event.json()))
+    }
 }
 
 /// Streams events from now on, up to the time `until` if it is set. If the client reads too slowly,
@@ -64,6 +103,7 @@ fn live(
     receiver: Receiver<Notice>,
     filter: EventFilter,
     until: Option<Instant>,
+    format: Format,
 ) -> impl stream::Stream<Item = io::Result<Bytes>> + Send {
     stream::unfold(Some((receiver, filter)), move |open| async move {
         let (mut receiver, filter) = open?;
@@ -80,7 +120,7 @@ fn live(
             };
             match received {
                 Ok(Notice::Event(event)) if filter.includes(&event) => {
-                    return Some((Ok(line(&event)), Some((receiver, filter))));
+                    return Some((Ok(format.line(&event)), Some((receiver, filter))));
                 }
                 Ok(Notice::Demoted) if filter.includes_cluster() => {
                     let stopped = io::Error::other("this node has stopped being a manager");

@@ -9,6 +9,7 @@ use super::{
     no_content, ok,
 };
 use crate::{
+    api_version::{ApiVersion, DOCKER_29},
     context::ApiContext,
     convert::{self, containers::ContainerView, node_networks},
     error::{Answer, ApiError},
@@ -18,7 +19,7 @@ use crate::{
     params::{self, Params},
 };
 use axum::{
-    Router,
+    Extension, Router,
     body::Body,
     extract::{Path, State},
     http::StatusCode,
@@ -30,6 +31,7 @@ use shoal_labels::Place;
 use shoal_model::{
     ControlCall, ErrorKind, Network, State as Cluster, borrowed_labels, docker, gojson::Parsed,
 };
+use std::{collections::BTreeMap, net::IpAddr};
 
 const FILTERS: [&str; 7] = ["id", "name", "driver", "label", "scope", "type", "dangling"];
 
@@ -151,12 +153,36 @@ fn matches(filters: &Filters, network: &Value) -> bool {
 
 async fn inspect(
     State(ctx): State<ApiContext>,
+    Extension(version): Extension<ApiVersion>,
     Path(reference): Path<String>,
     params: Params,
 ) -> Answer {
+    let mut network = find(&ctx, reference, &params).await?;
+    if version >= DOCKER_29
+        && let Some(held) = held_addresses(&ctx, &network)?
+    {
+        network["Status"] = convert::network_status::status(&network, &held);
+    }
+    Ok(ok(network))
+}
+
+/// The addresses that the cluster has assigned on a network. `None` if this node cannot know them.
+fn held_addresses(ctx: &ApiContext, network: &Value) -> Result<Option<Vec<IpAddr>>, ApiError> {
+    if network["Driver"] != "overlay" {
+        return Ok(Some(Vec::new()));
+    }
+    on_manager(ctx, |state| {
+        let held =
+            state.addresses_held(network["Id"].as_str()?).into_iter().flat_map(BTreeMap::keys);
+        let of_nodes = state.node_addresses().keys().filter(|_| network["Ingress"] == true);
+        Some(held.chain(of_nodes).copied().map(IpAddr::V4).collect())
+    })
+}
+
+async fn find(ctx: &ApiContext, reference: String, params: &Params) -> Result<Value, ApiError> {
     let (scope, verbose) = (params.get("scope"), params.flag("verbose"));
-    let running = running(&ctx);
-    let mut own = of_this_node(&ctx, &running);
+    let running = running(ctx);
+    let mut own = of_this_node(ctx, &running);
     let named = |n: &&Value| n["Name"] == reference.as_str() || n["Id"] == reference.as_str();
     if scope == Some("swarm")
         && let Some(mut found) = own.iter().find(|n| is_builtin(n) && named(n)).cloned()
@@ -164,19 +190,19 @@ async fn inspect(
         // Clients ask with this scope before they attach a service. Docker's own networks exist in
         // the swarm, too.
         found["Scope"] = "swarm".into();
-        return Ok(ok(found));
+        return Ok(found);
     }
     own.retain(|network| scope.is_none_or(|scope| network["Scope"] == scope));
     let local = || own.iter().filter(|n| n["Scope"] == "local");
     let by_id = local().find(|n| n["Id"] == reference.as_str());
     if let Some(found) = by_id.or_else(|| local().find(named)) {
-        return Ok(ok(found.clone()));
+        return Ok(found.clone());
     }
     let node = ctx.swarm.info().node_id;
     let in_cluster: Option<Result<Value, ApiError>> = match scope {
         None | Some("swarm") => {
-            catch_up(&ctx).await?;
-            on_manager(&ctx, |state| {
+            catch_up(ctx).await?;
+            on_manager(ctx, |state| {
                 let network = lookup::network(state, &reference);
                 Some(network.map(|n| convert::networks::network(state, n, &node, verbose)))
             })?
@@ -192,7 +218,7 @@ async fn inspect(
             let missing = |c: &ContainerView| !is_overlay || c.info.spec.request.is_some();
             let missing: Vec<ContainerView> = running.into_iter().filter(missing).collect();
             node_networks::add_containers(&mut network, &missing);
-            return Ok(ok(network));
+            return Ok(network);
         }
         None => {}
     }
@@ -204,8 +230,8 @@ async fn inspect(
     }
     let begins = |n: &&Value| n["Id"].as_str().is_some_and(|id| id.starts_with(&reference));
     match (own.iter().find(named), own.iter().filter(begins).collect::<Vec<_>>().as_slice()) {
-        (Some(found), _) => Ok(ok(found.clone())),
-        (None, [found]) => Ok(ok((*found).clone())),
+        (Some(found), _) => Ok(found.clone()),
+        (None, [found]) => Ok((*found).clone()),
         (None, []) => Err(not_found(&reference)),
         (None, many) => Err(ApiError::bad(format!(
             "network {reference} is ambiguous ({} matches found based on ID prefix)",
@@ -332,8 +358,15 @@ async fn remove(
     }
 }
 
+/// `host` and `none` have ids only in this API.
+fn name_of_predefined(ctx: &ApiContext, reference: String) -> String {
+    let found = predefined_ids(ctx).into_iter().find(|(_, id)| *id == reference);
+    found.map_or(reference, |(name, _)| name.to_owned())
+}
+
 async fn connect(State(ctx): State<ApiContext>, Path(network): Path<String>, body: Body) -> Answer {
     let request: docker::NetworkConnectRequest = params::json(body).await?;
+    let network = name_of_predefined(&ctx, network);
     ctx.containers.connect(&network, &request.container, request.endpoint_config).await?;
     Ok(done())
 }
@@ -345,6 +378,7 @@ async fn disconnect(
 ) -> Answer {
     let request: docker::NetworkDisconnectRequest = params::json(body).await?;
     let force = request.force.unwrap_or(false);
+    let network = name_of_predefined(&ctx, network);
     ctx.containers.disconnect(&network, &request.container, force).await?;
     Ok(done())
 }

@@ -47,6 +47,12 @@ async fn blocking<T: Send + 'static>(
     Ok(spawn_blocking(move || work(&volumes)).await?)
 }
 
+fn shown(ctx: &ApiContext, info: &VolumeInfo) -> Value {
+    let mut shown = volume(info);
+    crate::convert::paths::of_volume(&ctx.daemon, &mut shown);
+    shown
+}
+
 /// A volume in Docker's form: empty maps are null.
 pub(super) fn volume(v: &VolumeInfo) -> Value {
     let map = |map: &BTreeMap<String, String>| (!map.is_empty()).then(|| json!(map));
@@ -91,7 +97,7 @@ async fn list(State(ctx): State<ApiContext>, params: Params) -> Answer {
             && filters.pattern("name", &v.name)
             && has_labels(&filters, v)
     });
-    let volumes: Vec<Value> = wanted.map(volume).collect();
+    let volumes: Vec<Value> = wanted.map(|found| shown(&ctx, found)).collect();
     let warnings = (!listing.warnings.is_empty()).then_some(listing.warnings);
     Ok(ok(json!({ "Volumes": volumes, "Warnings": warnings })))
 }
@@ -113,12 +119,12 @@ async fn create(State(ctx): State<ApiContext>, body: Body) -> Answer {
         labels: request.labels.into_iter().flatten().collect(),
     };
     let new = blocking(&ctx, |volumes| volumes.create(new)).await??;
-    Ok(labels::warned(created(volume(&new)), &warnings))
+    Ok(labels::warned(created(shown(&ctx, &new)), &warnings))
 }
 
 async fn inspect(State(ctx): State<ApiContext>, Path(name): Path<String>) -> Answer {
     let found = blocking(&ctx, move |volumes| volumes.inspect(&name)).await??;
-    Ok(ok(volume(&found)))
+    Ok(ok(shown(&ctx, &found)))
 }
 
 /// Docker updates cluster volumes only, which are not supported.

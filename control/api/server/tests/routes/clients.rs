@@ -355,7 +355,7 @@ fn every_host_has_docker_s_own_networks_and_they_stay() {
 fn the_engine_s_version_is_one_that_clients_accept() {
     let f = cluster();
     let (version, info) = (f.get("/version").json(), f.get("/info").json());
-    assert_eq!((&version["Version"], &info["ServerVersion"]), (&json!("28.5.2"), &json!("28.5.2")));
+    assert_eq!((&version["Version"], &info["ServerVersion"]), (&json!("29.2.1"), &json!("29.2.1")));
     let components = version["Components"].as_array().unwrap();
     assert!(components.iter().any(|c| c["Name"] == "Shoal" && c["Version"] == "0.1.0"));
     assert_eq!(info["SystemStatus"], json!([["Shoal Version", "0.1.0"]]));

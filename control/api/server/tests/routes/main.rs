@@ -4,6 +4,7 @@
 
 mod authorization;
 mod clients;
+mod docker_29;
 mod docker_client;
 #[path = "../fixture/mod.rs"]
 mod fixture;

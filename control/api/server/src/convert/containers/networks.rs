@@ -10,7 +10,7 @@ use std::net::IpAddr;
 /// From this version on, `Aliases` has only what a client has asked for; `DNSNames` has all names.
 const HAS_DNS_NAMES: ApiVersion = ApiVersion(1, 45);
 
-/// `NetworkSettings`. All versions up to 1.51 have the fields of the default bridge here, too.
+/// `NetworkSettings`. It has the fields of the default bridge, too.
 pub(super) fn settings(view: &ContainerView, version: ApiVersion) -> Value {
     let mut networks = view.networks();
     if version < HAS_DNS_NAMES && view.request().is_some() {

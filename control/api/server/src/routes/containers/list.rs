@@ -6,9 +6,10 @@ use super::{
     views::{measure, views},
 };
 use crate::{
-    api_version::ApiVersion,
+    api_version::{ApiVersion, DOCKER_29},
     context::ApiContext,
     convert::containers::{self as convert, ContainerView, Details},
+    convert::paths,
     error::{Answer, ApiError},
     filters::Filters,
     params::Params,
@@ -55,10 +56,14 @@ pub(super) async fn list(
     let now = Utc::now();
     let out = containers.iter().map(|c| {
         let mut shown = convert::summary(c, now);
+        paths::of_container(&ctx.daemon, &mut shown);
         if version < HAS_ANNOTATIONS
             && let Some(host) = shown["HostConfig"].as_object_mut()
         {
             host.remove("Annotations");
+        }
+        if version >= DOCKER_29 {
+            shown["Health"] = convert::health_summary(&c.info);
         }
         shown
     });
@@ -94,5 +99,7 @@ pub(super) async fn inspect(
         data_root: &ctx.daemon.data_root,
         version,
     };
-    Ok(ok(convert::container(&container, &details)))
+    let mut shown = convert::container(&container, &details);
+    paths::of_container(&ctx.daemon, &mut shown);
+    Ok(ok(shown))
 }

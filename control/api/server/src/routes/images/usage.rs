@@ -1,9 +1,9 @@
 //! Disk usage: `docker system df`, and the sizes that images share.
 use super::{blocking, created_at, summary};
 use crate::{
-    api_version::ApiVersion,
+    api_version::{ApiVersion, DOCKER_29},
     context::ApiContext,
-    convert::containers as convert,
+    convert::{containers as convert, disk_usage, paths},
     error::{Answer, ApiError},
     params::Params,
     routes::{build, containers, ok, volumes},
@@ -120,6 +120,12 @@ pub(super) async fn disk_usage(
             all.map(|volume| volume_usage(&volume, with_times)).collect::<Value>()
         };
         answer["Volumes"] = spawn_blocking(usage).await?;
+        for volume in answer["Volumes"].as_array_mut().into_iter().flatten() {
+            paths::of_volume(&ctx.daemon, volume);
+        }
+    }
+    if version >= DOCKER_29 {
+        disk_usage::add_totals(&mut answer, params.flag("verbose"));
     }
     Ok(ok(answer))
 }
