@@ -7,15 +7,25 @@ struct Share {
     is_active: bool,
 }
 
+/// A kind of object in the response.
+struct Kind {
+    /// The field with the objects.
+    list: &'static str,
+    /// The field with their totals.
+    name: &'static str,
+    share_of: fn(&Value) -> Share,
+}
+
+const KINDS: [Kind; 4] = [
+    Kind { list: "Images", name: "ImageUsage", share_of: image },
+    Kind { list: "Containers", name: "ContainerUsage", share_of: container },
+    Kind { list: "Volumes", name: "VolumeUsage", share_of: volume },
+    Kind { list: "BuildCache", name: "BuildCacheUsage", share_of: cache_record },
+];
+
 /// Adds the totals of each list in a response. With `verbose`, the lists move into the totals.
 pub(crate) fn add_totals(answer: &mut Value, verbose: bool) {
-    let kinds: [(&str, &str, fn(&Value) -> Share); 4] = [
-        ("Images", "ImageUsage", image),
-        ("Containers", "ContainerUsage", container),
-        ("Volumes", "VolumeUsage", volume),
-        ("BuildCache", "BuildCacheUsage", cache_record),
-    ];
-    for (list, name, share_of) in kinds {
+    for Kind { list, name, share_of } in KINDS {
         let Some(items) = answer[list].as_array() else { continue };
         let shares: Vec<Share> = items.iter().map(share_of).collect();
         let active = || shares.iter().filter(|share| share.is_active);

@@ -17,11 +17,11 @@ fn every_response_has_the_api_version_also_errors_and_unknown_pages() {
     for (path, status) in [
         ("/_ping", 200),
         ("/v1.24/_ping", 200),
-        ("/v1.51/version", 200),
+        ("/v1.53/version", 200),
         ("/version", 200),
         ("/v1.50/nowhere", 404),
         ("/v1.23/version", 400),
-        ("/v1.52/version", 400),
+        ("/v1.54/version", 400),
         ("/nodes", 503),
     ] {
         let answer = f.get(path);
