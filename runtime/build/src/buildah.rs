@@ -10,6 +10,7 @@ use shoal_containers::cgroup_v2_root;
 use shoal_images::in_own_thread;
 use std::{
     env,
+    ffi::OsString,
     path::{Path, PathBuf},
     process::Stdio,
 };
@@ -84,10 +85,7 @@ impl<'a> Buildah<'a> {
     fn with_settings(&self, program: &Path, sandbox: Sandbox) -> Result<Command, BuildError> {
         let mut command = Command::new(program);
         let run = &self.places.run;
-        let is_passed = |name: &str| VARIABLES.iter().any(|it| it.eq_ignore_ascii_case(name));
-        command
-            .env_clear()
-            .envs(env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed)));
+        command.env_clear().envs(passed_variables());
         command.env("CONTAINERS_CONF", run.join("containers.conf"));
         command.env("CONTAINERS_STORAGE_CONF", run.join("storage.conf"));
         command.env("CONTAINERS_REGISTRIES_CONF", "/dev/null");
@@ -111,6 +109,11 @@ impl<'a> Buildah<'a> {
     }
 }
 
+pub(crate) fn passed_variables() -> impl Iterator<Item = (OsString, OsString)> {
+    let is_passed = |name: &str| VARIABLES.iter().any(|it| it.eq_ignore_ascii_case(name));
+    env::vars_os().filter(move |(name, _)| name.to_str().is_some_and(is_passed))
+}
+
 /// The error for a message of Buildah.
 pub(crate) fn failure(message: String) -> BuildError {
     match message.contains("no space left on device") {
@@ -130,6 +133,6 @@ pub(crate) fn runtime() -> Result<PathBuf, BuildError> {
     found.ok_or(BuildError::Missing { what: "runc, which Buildah needs for RUN,", package: "runc" })
 }
 
-fn find(name: &str) -> Option<PathBuf> {
+pub(crate) fn find(name: &str) -> Option<PathBuf> {
     env::split_paths(&env::var_os("PATH")?).map(|bin| bin.join(name)).find(|path| path.is_file())
 }

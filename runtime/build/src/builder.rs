@@ -55,7 +55,7 @@ pub struct BuilderConfig {
 
 /// The builds of one node.
 pub struct Builder {
-    places: Places,
+    pub(crate) places: Places,
     images: Arc<ImageStore>,
     cache_size: u64,
     accepted: Arc<Semaphore>,
@@ -165,22 +165,34 @@ impl Builder {
         options: Options,
         cancel: &Cancel,
     ) -> Result<Context, BuildError> {
+        let key = options.context_key.clone();
+        let complete = |files: &Path| self.complete(key.as_ref(), files, cancel);
+        Context::unpack(self.admit()?, tar, options, cancel, complete)
+    }
+
+    /// Gives a new build its place and the name of its directory. Blocks.
+    pub(crate) fn admit(self: &Arc<Self>) -> Result<JobDirectory, BuildError> {
         version::check()?;
         let place = Arc::clone(&self.accepted).try_acquire_owned();
         let _place = place.map_err(|_| BuildError::TooMany(MAX_BUILDS))?;
         self.places.create()?;
         let id = new_id();
         let _tidying = Tidying(Arc::clone(self));
-        let directory = JobDirectory { path: self.places.jobs().join(&id), id, _place, _tidying };
-        let key = options.context_key.clone();
-        let complete = |files: &Path| {
-            let Some(key) = key else { return Ok(()) };
-            let _contexts = self.contexts.lock();
-            // One context must not push all layers out of the cache, nor take the space of its build.
-            let room = (self.cache_size / 2).min(self.places.space().0 / 4);
-            Kept::new(&self.places, &key).complete(files, room, cancel)
-        };
-        Context::unpack(directory, tar, options, cancel, complete)
+        Ok(JobDirectory { path: self.places.jobs().join(&id), id, _place, _tidying })
+    }
+
+    /// Fills in the files that a client has left out of a context with a key, and keeps the others. Blocks.
+    pub(crate) fn complete(
+        &self,
+        key: Option<&ContextKey>,
+        files: &Path,
+        cancel: &Cancel,
+    ) -> Result<(), BuildError> {
+        let Some(key) = key else { return Ok(()) };
+        let _contexts = self.contexts.lock();
+        // One context must not push all layers out of the cache, nor take the space of its build.
+        let room = (self.cache_size / 2).min(self.places.space().0 / 4);
+        Kept::new(&self.places, key).complete(files, room, cancel)
     }
 
     /// The digests of the files that a client may leave out of this context. Blocks.
@@ -363,13 +375,13 @@ impl Builder {
         self.blocking(open).await
     }
 
-    async fn disk_is_full(&self) {
+    pub(crate) async fn disk_is_full(&self) {
         while matches!(self.places.space(), (free, reserve) if free >= reserve) {
             sleep(DISK_INTERVAL).await;
         }
     }
 
-    async fn blocking<T: Send + 'static>(
+    pub(crate) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Builder) -> Result<T, BuildError> + Send + 'static,
     ) -> Result<T, BuildError> {

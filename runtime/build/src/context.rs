@@ -12,6 +12,7 @@ use std::{
     fs::{self, OpenOptions},
     io::{self, Read},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -25,7 +26,7 @@ pub(crate) const ADDITIONAL: &str = ".shoal-contexts";
 
 /// An unpacked context with its Dockerfile. Dropping it deletes the files.
 pub struct Context {
-    pub(crate) directory: JobDirectory,
+    pub(crate) directory: Arc<JobDirectory>,
     pub(crate) dockerfile: Dockerfile,
     pub(crate) options: Options,
 }
@@ -56,18 +57,11 @@ impl Context {
         complete: impl FnOnce(&Path) -> Result<(), BuildError>,
     ) -> Result<Context, BuildError> {
         let path = directory.path.join(FILES);
-        fs::create_dir_all(&path).at("create", &path)?;
-        let root = Rootfs::open(&path).at("open", &path)?;
-        let as_root = Extraction { owner: Some((0, 0)), keep_kinds: false };
-        root.extract(Path::new("/"), tar, as_root, cancel).map_err(|error| match error {
-            ExtractError::Io { source, .. } if is_disk_full(&source) => BuildError::DiskFull,
-            other => BuildError::Invalid(format!("invalid build context: {other}")),
-        })?;
+        let root = extract(&path, tar, cancel)?;
         complete(&path)?;
         separate_additional(&directory.path, &options)?;
         let (name, text) = find_dockerfile(&root, options.dockerfile.as_deref())?;
-        let host = format!("linux/{}", host_architecture());
-        let dockerfile = Dockerfile::read(&text, &options, &host).map_err(BuildError::Invalid)?;
+        let dockerfile = parse(&text, &options)?;
         // Clients apply .dockerignore, but have to send these two whatever it says.
         let patterns = read(&root, IGNORE)?.unwrap_or_default();
         for name in [name.as_str(), IGNORE].into_iter().filter(|name| ignores(&patterns, name)) {
@@ -77,7 +71,7 @@ impl Context {
                 fs::remove_file(&file).at("delete", &file)?;
             }
         }
-        Ok(Context { directory, dockerfile, options })
+        Ok(Context { directory: Arc::new(directory), dockerfile, options })
     }
 
     /// The build's id, 64 hex digits.
@@ -89,6 +83,27 @@ impl Context {
     pub fn bases(&self) -> &[Base] {
         &self.dockerfile.bases
     }
+}
+
+/// Unpacks an archive into a new directory, in a sandbox.
+pub(crate) fn extract(
+    path: &Path,
+    tar: impl Read + Send + 'static,
+    cancel: &Cancel,
+) -> Result<Rootfs, BuildError> {
+    fs::create_dir_all(path).at("create", path)?;
+    let root = Rootfs::open(path).at("open", path)?;
+    let as_root = Extraction { owner: Some((0, 0)), keep_kinds: false };
+    root.extract(Path::new("/"), tar, as_root, cancel).map_err(|error| match error {
+        ExtractError::Io { source, .. } if is_disk_full(&source) => BuildError::DiskFull,
+        other => BuildError::Invalid(format!("invalid build context: {other}")),
+    })?;
+    Ok(root)
+}
+
+pub(crate) fn parse(text: &str, options: &Options) -> Result<Dockerfile, BuildError> {
+    let host = format!("linux/{}", host_architecture());
+    Dockerfile::read(text, options, &host).map_err(BuildError::Invalid)
 }
 
 /// Where a source's files are in a build's directory. `None` for an image.
@@ -121,7 +136,10 @@ fn separate_additional(build: &Path, options: &Options) -> Result<(), BuildError
 }
 
 /// The Dockerfile's path without a leading slash, and its text.
-fn find_dockerfile(root: &Rootfs, given: Option<&str>) -> Result<(String, String), BuildError> {
+pub(crate) fn find_dockerfile(
+    root: &Rootfs,
+    given: Option<&str>,
+) -> Result<(String, String), BuildError> {
     let wanted = given.unwrap_or("Dockerfile");
     for name in [wanted].into_iter().chain((wanted == "Dockerfile").then_some("dockerfile")) {
         if let Some(text) = read(root, name)? {
@@ -145,9 +163,16 @@ fn read(root: &Rootfs, name: &str) -> Result<Option<String>, BuildError> {
         Ok(length) if length as u64 > MAX_FILE => {
             Err(invalid(format!("it is longer than {MAX_FILE} bytes")))
         }
-        Ok(_) if bytes.contains(&0) => Err(invalid("save it as UTF-8, not UTF-16".to_owned())),
-        Ok(_) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+        Ok(_) => text_of(name, &bytes).map(Some),
     }
+}
+
+pub(crate) fn text_of(name: &str, bytes: &[u8]) -> Result<String, BuildError> {
+    if bytes.contains(&0) {
+        let text = format!("cannot read {name}: save it as UTF-8, not UTF-16");
+        return Err(BuildError::Invalid(text));
+    }
+    Ok(String::from_utf8_lossy(bytes).into_owned())
 }
 
 /// Whether the last pattern that matches a file, or a directory above it, is no exception.

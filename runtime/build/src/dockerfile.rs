@@ -6,6 +6,7 @@
 mod copy;
 mod instruction;
 mod mode;
+mod needs;
 mod pattern;
 mod run;
 mod scope;
@@ -15,6 +16,7 @@ mod tests;
 mod words;
 
 pub(crate) use copy::{CopyStep, Files, Selection, WILDCARDS};
+pub use needs::UsedPaths;
 pub(crate) use run::{MountKind, RunStep, Script};
 pub(crate) use scope::{BaseSettings, Inherited};
 pub(crate) use steps::{Action, Step};

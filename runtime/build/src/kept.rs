@@ -3,6 +3,9 @@
 //! The client sends an empty file in the place of each one that the node has. The archive also has a list
 //! of the files that are to be filled or kept, as docs/design/runtime.md describes it. A kept file is named
 //! by its SHA-256 and checked when it is used, so it needs no sync.
+//!
+//! BuildKit's clients tell no digests. For them the name begins with a stamp, which is a hash of the file's
+//! path, size and time, and the daemon writes the list itself.
 
 use crate::{
     error::{BuildError, IoContext},
@@ -11,7 +14,7 @@ use crate::{
 use sha2::{Digest, Sha256};
 use shoal_images::{Cancel, ImageError, Rootfs};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     ffi::OsStr,
     fs::{self, File, OpenOptions},
     io::{self, BufRead, BufReader, Read, Write},
@@ -21,14 +24,29 @@ use std::{
     time::SystemTime,
 };
 
-/// Maximum length of an entry of the list: a digest, and the longest path that Linux takes.
-const MAX_ENTRY: u64 = 64 + 1 + 4096;
+/// Maximum length of an entry of the list: a stamp, a digest, and the longest path that Linux takes.
+const MAX_ENTRY: u64 = 2 * DIGEST as u64 + 1 + 4096;
+/// Length of a digest and of a stamp.
+const DIGEST: usize = 64;
+/// A smaller file is cheaper to fetch than to keep, bytes.
+const MIN_STAMPED: u64 = 1 << 10;
 /// Bytes that are copied at once.
 const BUFFER: usize = 256 << 10;
 
 /// A client's name for one of its directories, 64 hex digits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContextKey(String);
+
+impl ContextKey {
+    /// The key for any text that tells a directory from others.
+    pub fn of(text: &str) -> ContextKey {
+        ContextKey(hex::encode(Sha256::digest(text)))
+    }
+
+    fn list_name(&self) -> String {
+        format!(".{}", self.0)
+    }
+}
 
 impl FromStr for ContextKey {
     type Err = BuildError;
@@ -37,6 +55,44 @@ impl FromStr for ContextKey {
         let wrong = || BuildError::Invalid("the key of a context must be 64 hex digits".to_owned());
         digest(text.as_bytes()).map(|key| ContextKey(key.to_owned())).ok_or_else(wrong)
     }
+}
+
+/// The list for a context whose files are known only by their sizes and times.
+pub struct KeptList {
+    /// The name that the list must have in the context's archive.
+    pub name: String,
+    /// The list so far.
+    pub content: Vec<u8>,
+    /// The names of the kept files, by their stamps.
+    kept: BTreeMap<String, String>,
+}
+
+impl KeptList {
+    /// Treats all files as changed.
+    pub fn forget_kept(&mut self) {
+        self.kept.clear();
+    }
+
+    /// Adds a regular file. Returns whether the node has its content, which the archive must then leave out.
+    pub fn add(&mut self, path: &[u8], size: u64, modified: i64) -> bool {
+        if size < MIN_STAMPED {
+            return false;
+        }
+        let hash = Sha256::new_with_prefix(format!("{size} {modified} ")).chain_update(path);
+        let stamp = hex::encode(hash.finalize());
+        let kept = self.kept.get(&stamp);
+        let word = kept.cloned().unwrap_or_else(|| format!("-{stamp}"));
+        self.content.extend([word.as_bytes(), b" ", path, b"\0"].concat());
+        kept.is_some()
+    }
+}
+
+/// What an entry of the list asks for.
+enum Listed<'a> {
+    /// To fill the file from the kept one with this name.
+    Fill(&'a str),
+    /// To keep the file under this stamp, which may be empty.
+    Keep(&'a str),
 }
 
 /// The kept files of one context.
@@ -56,6 +112,15 @@ impl<'a> Kept<'a> {
         entries(&self.directory).filter_map(name).collect()
     }
 
+    pub(crate) fn list(&self) -> KeptList {
+        let stamped = |path: PathBuf| {
+            let name = stamped_name(path.file_name()?.as_bytes())?;
+            Some((name[..DIGEST].to_owned(), name.to_owned()))
+        };
+        let kept = entries(&self.directory).filter_map(stamped).collect();
+        KeptList { name: self.key.list_name(), content: Vec::new(), kept }
+    }
+
     /// Fills the files that the client has left out of the context in `files`. Afterwards exactly this
     /// context's files are kept, as far as they fit in `room` bytes. One call may run at a time.
     pub(crate) fn complete(
@@ -64,7 +129,7 @@ impl<'a> Kept<'a> {
         mut room: u64,
         cancel: &Cancel,
     ) -> Result<(), BuildError> {
-        let (root, name) = (Rootfs::open(files).at("open", files)?, format!(".{}", self.key.0));
+        let (root, name) = (Rootfs::open(files).at("open", files)?, self.key.list_name());
         let list = open(&root, Path::new(&name), false)?;
         fs::remove_file(files.join(&name)).at("delete", files)?;
         private_directory(&self.directory)?;
@@ -72,18 +137,20 @@ impl<'a> Kept<'a> {
         let mut copier = Copier { buffer: vec![0; BUFFER], places: self.places, cancel };
         let mut entry = Vec::new();
         while list.by_ref().take(MAX_ENTRY).read_until(0, &mut entry).at("read", files)? > 0 {
-            let (known, path) = parse(&entry).ok_or_else(|| {
+            let (listed, path) = parse(&entry).ok_or_else(|| {
                 BuildError::Invalid(format!("invalid build context: {name} is not a list of files"))
             })?;
-            let file = open(&root, path, known.is_some())?;
-            if let Some(digest) = known {
-                self.fill(&file, digest, &mut copier)?;
+            let file = open(&root, path, matches!(listed, Listed::Fill(_)))?;
+            if let Listed::Fill(name) = listed {
+                self.fill(&file, name, &mut copier)?;
             }
             if let Some(left) = room.checked_sub(file.metadata().at("read", path)?.len()) {
                 room = left;
-                let digest =
-                    known.map_or_else(|| self.keep(&file, &mut copier), |it| Ok(it.into()));
-                kept.insert(self.directory.join(digest?));
+                let name = match listed {
+                    Listed::Fill(name) => name.to_owned(),
+                    Listed::Keep(stamp) => self.keep(&file, stamp, &mut copier)?,
+                };
+                kept.insert(self.directory.join(name));
             }
             entry.clear();
         }
@@ -93,11 +160,11 @@ impl<'a> Kept<'a> {
         touched.at("write to", &self.directory)
     }
 
-    fn fill(&self, file: &File, digest: &str, copier: &mut Copier<'_>) -> Result<(), BuildError> {
-        let path = self.directory.join(digest);
+    fn fill(&self, file: &File, name: &str, copier: &mut Copier<'_>) -> Result<(), BuildError> {
+        let path = self.directory.join(name);
         let sent = file.metadata().at("read", &path)?;
         let kept = File::open(&path).map_err(|_| BuildError::NotKept)?;
-        if copier.copy(&kept, file, &path)? != digest {
+        if !name.ends_with(&copier.copy(&kept, file, &path)?) {
             remove(&self.directory)?;
             return Err(BuildError::NotKept);
         }
@@ -106,12 +173,18 @@ impl<'a> Kept<'a> {
         sent.modified().and_then(|time| file.set_modified(time)).at("copy", &path)
     }
 
-    /// Returns the file's digest.
-    fn keep(&self, file: &File, copier: &mut Copier<'_>) -> Result<String, BuildError> {
+    /// Returns the name of the kept file.
+    fn keep(
+        &self,
+        file: &File,
+        stamp: &str,
+        copier: &mut Copier<'_>,
+    ) -> Result<String, BuildError> {
         let path = self.directory.join("new");
         let digest = copier.copy(file, &File::create(&path).at("create", &path)?, &path)?;
-        fs::rename(&path, self.directory.join(&digest)).at("rename", &path)?;
-        Ok(digest)
+        let name = format!("{stamp}{digest}");
+        fs::rename(&path, self.directory.join(&name)).at("rename", &path)?;
+        Ok(name)
     }
 }
 
@@ -154,18 +227,25 @@ fn open(root: &Rootfs, path: &Path, to_fill: bool) -> Result<File, BuildError> {
     })
 }
 
-/// An entry of the list: the digest of a file that is left out, and its path.
-fn parse(entry: &[u8]) -> Option<(Option<&str>, &Path)> {
+/// An entry of the list, with its file's path.
+fn parse(entry: &[u8]) -> Option<(Listed<'_>, &Path)> {
     let mut parts = entry.strip_suffix(b"\0")?.splitn(2, |byte| *byte == b' ');
-    let known = match parts.next()? {
-        b"-" => None,
-        word => Some(digest(word)?),
+    let listed = match parts.next()? {
+        b"-" => Listed::Keep(""),
+        [b'-', stamp @ ..] => Listed::Keep(digest(stamp)?),
+        name => Listed::Fill(digest(name).or_else(|| stamped_name(name))?),
     };
-    Some((known, Path::new(OsStr::from_bytes(parts.next()?))))
+    Some((listed, Path::new(OsStr::from_bytes(parts.next()?))))
+}
+
+/// The text, if it is a stamp followed by a digest.
+fn stamped_name(text: &[u8]) -> Option<&str> {
+    let (stamp, rest) = text.split_at_checked(DIGEST)?;
+    digest(stamp).and(digest(rest)).and(str::from_utf8(text).ok())
 }
 
 /// The text, if it is a digest and so safe as the name of a file.
 fn digest(text: &[u8]) -> Option<&str> {
     let is_hex = text.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    str::from_utf8(text).ok().filter(|text| is_hex && text.len() == 64)
+    str::from_utf8(text).ok().filter(|text| is_hex && text.len() == DIGEST)
 }

@@ -5,6 +5,8 @@
 //! network. [`Builder::build`] then runs Buildah for each stage, and adds the result to that store.
 //! Buildah never asks a registry. The pure cores are `dockerfile`, `options`, `output` and most of `cache`.
 //!
+//! [`Staging`] replaces the first part for a client that offers its files one directory at a time.
+//!
 //! **Tasks.** After each build a task tidies up and trims the cache, unless another build runs. Then
 //! it only measures the cache. A build ends when the receiver of its output is dropped.
 //!
@@ -27,6 +29,7 @@ mod dockerfile;
 mod error;
 mod files;
 mod follow;
+mod git;
 mod interposer;
 mod job;
 mod kept;
@@ -37,16 +40,19 @@ mod recipe;
 mod sandbox;
 mod secrets;
 mod stages;
+mod staging;
 mod transfer;
 mod version;
 
 pub use builder::{Builder, BuilderConfig, end_builds};
 pub use cache::{CacheRecord, Prune, Pruned};
 pub use context::Context;
-pub use dockerfile::Base;
+pub use dockerfile::{Base, UsedPaths};
 pub use error::BuildError;
+pub use git::Repository;
 pub use job::Build;
-pub use kept::ContextKey;
+pub use kept::{ContextKey, KeptList};
 pub use options::{Limits, NamedContext, Options};
 pub use sandbox::Network;
-pub use secrets::Secrets;
+pub use secrets::{SecretSource, Secrets};
+pub use staging::{Outline, Slot, Staging};

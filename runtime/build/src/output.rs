@@ -115,10 +115,10 @@ impl Output {
                  install qemu-user-static"
             } else if lower.contains("--keep-git-dir") && lower.contains("only supports the") {
                 "; this node's Buildah cannot add a Git repository: install a newer one, or use \
-                 RUN git clone"
+                 RUN git clone or a docker-container builder"
             } else if UNKNOWN.iter().any(|words| lower.contains(words)) {
-                "; this node's Buildah does not support that option: install a newer one, or \
-                 leave the option out"
+                "; this node's Buildah does not support that option: install a newer one, \
+                 leave the option out, or use a docker-container builder"
             } else {
                 ""
             };

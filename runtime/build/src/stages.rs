@@ -8,7 +8,7 @@ use crate::{
     cache,
     container::Adjuster,
     context::{Context, FILES},
-    dockerfile::{BaseSettings, Inherited, Source, Stage},
+    dockerfile::{Action, BaseSettings, Inherited, MountKind, Source, Stage},
     error::{BuildError, IoContext},
     follow::{follow, say},
     interposer::Interposer,
@@ -126,12 +126,23 @@ impl Stages<'_> {
         let shown = stage.from.line.clone();
         recipe.aliases.push(Alias { internal: format!("FROM {image}"), shown });
         for step in translation.steps {
+            self.request_secrets(&step.action).await?;
             recipe.add(step, self).await?;
         }
         let id = self.run_buildah(recipe).await?;
         let prepared = self.directory().join(PREPARED);
         in_own_thread(move || remove(&prepared)).await?;
         Ok(Built { id, inherited })
+    }
+
+    async fn request_secrets(&mut self, action: &Action) -> Result<(), BuildError> {
+        let Action::Run(run) = action else { return Ok(()) };
+        for mount in &run.mounts {
+            if let MountKind::Secret { id, .. } = &mount.kind {
+                self.secrets.request(id).await?;
+            }
+        }
+        Ok(())
     }
 
     fn settings(&self, base: Source) -> Result<BaseSettings, BuildError> {

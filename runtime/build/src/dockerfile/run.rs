@@ -67,7 +67,7 @@ pub(super) fn translate(
         Some(other) => return Err(format!("--network={other}: use default, none or host")),
     };
     if let Some(mode) = instruction.value("security").filter(|mode| *mode != "sandbox") {
-        return Err(format!("--security={mode} needs BuildKit: build this image with Docker"));
+        return Err(format!("--security={mode} needs BuildKit: use a docker-container builder"));
     }
     let script = match &instruction.documents[..] {
         [] => None,
@@ -159,7 +159,9 @@ fn mount(text: &str, stage: &Stage, scope: &Scope<'_>) -> Result<Option<Mount>, 
             MountKind::Secret { id, variable, options }
         }
         (Some("ssh"), _) if is_required => {
-            return Err("an SSH agent needs BuildKit: pass the key with --secret".to_owned());
+            return Err("an SSH agent needs BuildKit: pass the key with --secret, or use a \
+                docker-container builder"
+                .to_owned());
         }
         (Some("ssh"), _) => return Ok(None),
         (Some(_), _) => return Err("type must be bind, cache, tmpfs, secret or ssh".to_owned()),
