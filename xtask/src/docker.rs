@@ -227,10 +227,32 @@ pub(crate) fn compose() -> Option<PathBuf> {
     installed.into_iter().find(|path| path.is_file()).or_else(|| from_conda_forge(PLUGIN))
 }
 
-/// Gets a program of conda-forge, below `target/`. `None` without micromamba.
+/// Debian's newest buildx, unpacked below `target/`. Compose rejects conda-forge's, which has no version.
+pub(crate) fn buildx() -> Option<PathBuf> {
+    let directory = workspace::root().join("target/docker-buildx");
+    let program = directory.join("usr/libexec/docker/cli-plugins/docker-buildx");
+    if !program.is_file() {
+        println!("Unpacking Debian's newest buildx under target/, for a test: not installed.");
+        let unpacked = packages::unpack_from("sid", &["docker-buildx"], &directory);
+        unpacked.inspect_err(|error| eprintln!("buildx is not available: {error:#}")).ok()?;
+    }
+    Some(program)
+}
+
+/// conda-forge's docker client. That of Debian 12 does not pass `docker build` to buildx.
+pub(crate) fn newest_client() -> Option<PathBuf> {
+    program_of_conda_forge("docker-cli", "docker")
+}
+
+/// Gets a program of conda-forge that is named like its package.
 pub(crate) fn from_conda_forge(package: &str) -> Option<PathBuf> {
+    program_of_conda_forge(package, package)
+}
+
+/// Gets a program of conda-forge, below `target/`. `None` without micromamba.
+fn program_of_conda_forge(package: &str, name: &str) -> Option<PathBuf> {
     let directory = workspace::root().join("target").join(package);
-    let program = directory.join("bin").join(package);
+    let program = directory.join("bin").join(name);
     if program.is_file() {
         return Some(program);
     }

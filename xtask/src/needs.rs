@@ -25,6 +25,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("gpgv", "verifies signatures"),
     ("buildah", "builds images"),
     ("runc", "runs the steps of builds"),
+    ("git", "fetches the contexts of builds"),
     ("iproute2", "links and addresses of tests"),
     ("tcpdump", "captures what crosses the wire between nodes"),
     ("wireguard-go", "another WireGuard, for the overlay to talk to"),
@@ -65,6 +66,7 @@ type Get = fn() -> Option<PathBuf>;
 const PROGRAMS: &[(&str, Get)] = &[
     ("SHOAL_ALERTMANAGER", docker::alertmanager),
     ("SHOAL_BIND", docker::bind),
+    ("SHOAL_BUILDX", docker::buildx),
     ("SHOAL_CADVISOR", docker::cadvisor),
     ("SHOAL_CFSSL", docker::cfssl),
     ("SHOAL_CHROMIUM", docker::chromium),
@@ -72,6 +74,7 @@ const PROGRAMS: &[(&str, Get)] = &[
     ("SHOAL_DOCKERD", docker::newest_daemon),
     ("SHOAL_DOCKER_PY", docker::python_sdk),
     ("SHOAL_FIREWALLS", docker::firewalls),
+    ("SHOAL_NEWEST_DOCKER", docker::newest_client),
     ("SHOAL_NGINX", docker::nginx),
     ("SHOAL_OTLP_PY", docker::otlp_definitions),
     ("SHOAL_PATRONI", docker::patroni),

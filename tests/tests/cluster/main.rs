@@ -8,6 +8,7 @@ mod backup;
 mod bans;
 mod binds;
 mod builds;
+mod buildx;
 mod cadvisor;
 mod churn;
 mod compose;

@@ -80,6 +80,17 @@ impl Audit {
         })
     }
 
+    /// Appends the entry of a request that has its status.
+    pub(crate) async fn write_result(&self, entry: &AuditEntry) {
+        let AuditEntry { user, from, method, path, object, status, .. } = entry;
+        // The daemon's log may be sent to another host, where an intruder cannot change it.
+        if !user.starts_with("uid:") {
+            tracing::info!(user, from, method, path, object, status, "audit");
+        }
+        // The log has reported its error, and the change cannot be taken back.
+        drop(self.write(entry, false).await);
+    }
+
     /// The newest entries that match, the oldest of them first.
     pub(crate) async fn read(
         &self,

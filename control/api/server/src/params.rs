@@ -37,11 +37,17 @@ impl<S: Sync> FromRequestParts<S> for Params {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Params, ApiError> {
         let moved = parts.headers.get(QUERY).map(|query| query.as_bytes());
         let query = moved.unwrap_or_else(|| parts.uri.query().unwrap_or_default().as_bytes());
+        Ok(form_urlencoded::parse(query).into_owned().collect())
+    }
+}
+
+impl FromIterator<(String, String)> for Params {
+    fn from_iter<I: IntoIterator<Item = (String, String)>>(pairs: I) -> Params {
         let mut params = Params::default();
-        for (key, value) in form_urlencoded::parse(query).into_owned() {
+        for (key, value) in pairs {
             params.0.entry(key).or_default().push(value);
         }
-        Ok(params)
+        params
     }
 }
 

@@ -137,7 +137,9 @@ async fn answer(ctx: ApiContext, routes: Router, mut request: Request) -> Respon
 fn is_upload(method: &Method, path: &str) -> bool {
     let container = path.strip_prefix("/containers/").or(path.strip_prefix("/shoal/volumes/"));
     let archive = container.is_some_and(|rest| rest.ends_with("/archive"));
-    ["/build", "/images/create", "/images/load"].contains(&path) || archive && method == Method::PUT
+    ["/build", "/images/create", "/images/load"].contains(&path)
+        || path.starts_with("/moby.buildkit.v1.")
+        || archive && method == Method::PUT
 }
 
 /// Removes the version from the path and checks it.

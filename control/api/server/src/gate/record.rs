@@ -143,13 +143,7 @@ impl Record {
         if self.entry.result() == "refused" {
             self.entry.reason = error.map(|error| bounded(&error.message)).unwrap_or_default();
         }
-        let AuditEntry { user, from, method, path, object, .. } = &self.entry;
-        // The daemon's log may be sent to another host, where an intruder cannot change it.
-        if !user.starts_with("uid:") {
-            tracing::info!(user, from, method, path, object, status = status.as_u16(), "audit");
-        }
-        // The log has reported its error, and the change cannot be taken back.
-        drop(ctx.audit.write(&self.entry, false).await);
+        ctx.audit.write_result(&self.entry).await;
     }
 }
 

@@ -208,6 +208,14 @@ const UNLOGGED_POSTS: [&str; 11] = [
     "POST /shoal/host-check",
 ];
 
+/// These carry the calls of BuildKit's clients. Each build and each prune among them logs itself.
+const BUILDKIT_POSTS: [&str; 4] = [
+    "POST /grpc",
+    "POST /session",
+    "POST /moby.buildkit.v1.Control/{}",
+    "POST /moby.buildkit.v1.frontend.LLBBridge/{}",
+];
+
 /// The first parameter of a path that matches a pattern, or an empty text if it has none.
 pub(crate) fn parameter<'a>(pattern: &str, method: &Method, path: &'a str) -> Option<&'a str> {
     let pattern = pattern.strip_prefix(method.as_str())?.strip_prefix(' ')?;
@@ -262,7 +270,7 @@ pub(super) fn is_logged(method: &Method, path: &str) -> bool {
     };
     match *method {
         Method::GET | Method::HEAD => is_listed(&LOGGED_READS),
-        _ => !is_listed(&UNLOGGED_POSTS),
+        _ => !is_listed(&UNLOGGED_POSTS) && !is_listed(&BUILDKIT_POSTS),
     }
 }
 

@@ -1,7 +1,11 @@
-//! Building images, with the protocol of Docker's classic builder.
+//! Building images. This file has the protocol of Docker's classic builder, and `buildkit` that of buildx.
 mod bases;
+mod buildkit;
 mod cache;
+mod fetch;
 mod request;
+mod solve;
+mod turns;
 
 pub(super) use cache::usage as cache_usage;
 
@@ -21,7 +25,7 @@ use progress::Reporter;
 use request::BuildRequest;
 use serde_json::{Value, json};
 use shoal_build::{Build, Context, Network};
-use shoal_common::{short_id, spawn_to_end};
+use shoal_common::{Work, short_id, spawn_to_end};
 use shoal_images::Reference;
 use shoal_standalone::LentNetwork;
 use std::{collections::VecDeque, sync::Arc};
@@ -37,6 +41,7 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/build", post(build))
         .route("/build/prune", post(cache::prune))
         .route("/shoal/build-contexts/{key}", get(cache::kept_files))
+        .merge(buildkit::routes())
 }
 
 async fn build(
@@ -75,30 +80,21 @@ async fn run(
     request: BuildRequest,
     reporter: &Reporter,
 ) -> Result<String, ApiError> {
+    let is_quiet = request.is_quiet;
+    let report = |step| {
+        if !is_quiet {
+            reporter.report(step)
+        }
+    };
     let mut bases = Vec::new();
     for base in context.bases() {
-        bases.push(bases::provide(&ctx, base, &request, reporter).await?);
+        let credentials = async { Ok(request.credentials_for(&Reference::parse(&base.name)?)) };
+        bases.push(bases::provide(&ctx, base, request.pulls, credentials, &report).await?.id);
     }
-    let BuildRequest { network_mode, extra_hosts, secrets, is_quiet, warnings, .. } = request;
-    for warning in warnings.iter().filter(|_| !is_quiet) {
+    for warning in request.warnings.iter().filter(|_| !is_quiet) {
         reporter.send(&text(format!("[Warning] {warning}\n"))).await;
     }
-    let (output, mut lines) = mpsc::channel(QUEUE);
-    // If the client leaves, `lines` is dropped. That ends the build, and its network is still returned.
-    let built = spawn_to_end(async move {
-        let id = context.id().to_owned();
-        let is_default = matches!(network_mode.as_deref(), None | Some("" | "default" | "bridge"));
-        let LentNetwork { namespace, hosts, resolv_conf } =
-            ctx.containers.lend_network(&id, network_mode, extra_hosts).await?;
-        let network = Network { namespace, hosts, resolv_conf };
-        let built = ctx.builder.build(Build { context, bases, network, secrets, output }).await;
-        let returned = spawn_to_end(async move { ctx.containers.return_network(&id).await });
-        // Deleting a link takes long. Only a client that may remove the network next has to wait.
-        if !is_default || built.is_err() {
-            returned.await?;
-        }
-        Ok::<String, ApiError>(built?)
-    });
+    let Started { built, mut lines } = start(ctx, context, bases, request);
     let mut kept = VecDeque::new();
     while let Some(line) = lines.recv().await {
         if is_quiet {
@@ -113,6 +109,35 @@ async fn run(
         reporter.send(&text(line)).await;
     }
     built
+}
+
+/// A running build.
+struct Started {
+    /// Gives the image's id.
+    built: Work<Result<String, ApiError>>,
+    /// Its output. Dropping this ends the build, and its network is still returned.
+    lines: mpsc::Receiver<String>,
+}
+
+/// Starts a build whose bases are the images with these ids.
+fn start(ctx: ApiContext, context: Context, bases: Vec<String>, request: BuildRequest) -> Started {
+    let BuildRequest { network_mode, extra_hosts, secrets, .. } = request;
+    let (output, lines) = mpsc::channel(QUEUE);
+    let built = spawn_to_end(async move {
+        let id = context.id().to_owned();
+        let is_default = matches!(network_mode.as_deref(), None | Some("" | "default" | "bridge"));
+        let LentNetwork { namespace, hosts, resolv_conf } =
+            ctx.containers.lend_network(&id, network_mode, extra_hosts).await?;
+        let network = Network { namespace, hosts, resolv_conf };
+        let built = ctx.builder.build(Build { context, bases, network, secrets, output }).await;
+        let returned = spawn_to_end(async move { ctx.containers.return_network(&id).await });
+        // Deleting a link takes long. Only a client that may remove the network next has to wait.
+        if !is_default || built.is_err() {
+            returned.await?;
+        }
+        Ok::<String, ApiError>(built?)
+    });
+    Started { built, lines }
 }
 
 /// The last lines of a build. Clients find the image by their words.

@@ -40,7 +40,6 @@ mod system;
 mod tasks;
 mod ui;
 mod unneeded;
-mod unsupported;
 pub(crate) mod volume_archives;
 mod volume_conversions;
 mod volume_recovery;
@@ -106,7 +105,6 @@ pub(crate) fn all(features: Vec<FeatureRoute>) -> Router<ApiContext> {
         .merge(schedules::routes())
         .merge(scrapes::routes())
         .merge(ui::routes())
-        .merge(unsupported::routes())
         .layer(Extension(Arc::new(exec::Execs::default())))
         .layer(Extension(containers::Pruning::default()))
         .fallback(page_not_found)

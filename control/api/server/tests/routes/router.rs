@@ -200,7 +200,6 @@ fn unsupported_requests_are_refused_and_never_ignored() {
         ("/swarm/update?version=1", json!({ "TaskDefaults": { "LogDriver": { "Name": "x" } } })),
         ("/build?squash=1", Value::Null),
         ("/build?remote=http://127.0.0.1/x.tar", Value::Null),
-        ("/grpc", Value::Null),
     ] {
         let answer = f.post(path, body);
         assert_eq!(answer.status, 501, "{path}: {}", answer.text);

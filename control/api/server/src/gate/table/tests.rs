@@ -20,6 +20,7 @@ const ADMIN: [(&str, &str); 5] = [
     (
         "POST",
         "/auth /build /build/prune /commit /grpc /session /containers/create /containers/prune \
+         /moby.buildkit.v1.Control/{} /moby.buildkit.v1.frontend.LLBBridge/{} \
          /containers/{}/attach /containers/{}/kill /containers/{}/pause /containers/{}/rename \
          /containers/{}/resize /containers/{}/restart /containers/{}/start /containers/{}/stop \
          /containers/{}/unpause /containers/{}/update /containers/{}/wait /images/create /images/prune \

@@ -1,44 +1,34 @@
 //! Gets the images that a build needs: from this node, from another one, or from their registries.
-use super::request::BuildRequest;
-use crate::{
-    backend::LocalState,
-    context::ApiContext,
-    error::ApiError,
-    routes::{images::blocking, progress::Reporter},
-};
+use crate::{backend::LocalState, context::ApiContext, error::ApiError, routes::images::blocking};
 use shoal_build::Base;
 use shoal_image_sharing::{ProvideError, Wanted};
 use shoal_images::{Image, ImageError, Reference};
-use shoal_registry::{Platform, PullRequest};
+use shoal_registry::{Credentials, Platform, Progress, PullRequest};
 
-/// Returns the id of the image in this node's store.
+/// Returns the image in this node's store. `credentials` is awaited only if the image has to be fetched.
 pub(super) async fn provide(
     ctx: &ApiContext,
     base: &Base,
-    request: &BuildRequest,
-    reporter: &Reporter,
-) -> Result<String, ApiError> {
+    pulls: bool,
+    credentials: impl Future<Output = Result<Credentials, ApiError>>,
+    report: Progress<'_>,
+) -> Result<Image, ApiError> {
     let platform = base.platform.as_deref().map(str::parse::<Platform>).transpose();
     let platform = platform.map_err(ApiError::bad)?;
     let suits = |image: &Image| {
         platform.as_ref().is_none_or(|it| it.takes(&Platform::of_image(&image.config_json)))
     };
     let here = find(ctx, &base.name).await?;
-    if let Some(image) = here.as_ref().filter(|image| suits(image) && !request.pulls) {
-        return Ok(image.id.clone());
+    if let Some(image) = here.as_ref().filter(|image| suits(image) && !pulls) {
+        return Ok(image.clone());
     }
     let image = Reference::parse(&base.name)?;
-    let credentials = request.credentials_for(&image);
+    let credentials = credentials.await?;
     let wanted = Wanted { name: image.clone(), image: None };
     let pull = PullRequest { image, platform: platform.clone(), credentials };
-    let report = |step| {
-        if !request.is_quiet {
-            reporter.report(step)
-        }
-    };
-    let pull = async { ctx.puller.pull(&pull, &report).await.map(drop) };
+    let pull = async { ctx.puller.pull(&pull, report).await.map(drop) };
     // Nodes give each other only images for their own architecture.
-    let asks_nodes = !request.pulls
+    let asks_nodes = !pulls
         && platform.as_ref().is_none_or(|platform| *platform == Platform::host())
         && ctx.swarm.info().local_state != LocalState::Inactive;
     let provided = match asks_nodes {
@@ -58,7 +48,7 @@ pub(super) async fn provide(
         }
     }
     match find(ctx, &base.name).await? {
-        Some(image) if suits(&image) => Ok(image.id),
+        Some(image) if suits(&image) => Ok(image),
         Some(other) => Err(ApiError::bad(mismatch(&other))),
         None => Err(ImageError::NotFound { reference: base.name.clone() }.into()),
     }

@@ -21,14 +21,9 @@ const FILTERS: [&str; 5] = ["until", "unused-for", "id", "label", "label!"];
 pub(in crate::routes) async fn usage(ctx: &ApiContext) -> Result<Value, ApiError> {
     let (builder, in_use) = (Arc::clone(&ctx.builder), ctx.builder.is_building());
     let shown = |record: CacheRecord| {
-        let kind = match record.mount {
-            Some(_) if record.is_context => "source.local",
-            Some(_) => "exec.cachemount",
-            None => "regular",
-        };
         json!({
             "ID": record.id,
-            "Type": kind,
+            "Type": kind(&record),
             "Description": "",
             "InUse": in_use,
             "Shared": false,
@@ -39,6 +34,23 @@ pub(in crate::routes) async fn usage(ctx: &ApiContext) -> Result<Value, ApiError
         })
     };
     Ok(spawn_blocking(move || builder.cache()).await?.into_iter().map(shown).collect())
+}
+
+/// BuildKit's name for the kind of a record.
+pub(super) fn kind(record: &CacheRecord) -> &'static str {
+    match record.mount {
+        Some(_) if record.is_context => "source.local",
+        Some(_) => "exec.cachemount",
+        None => "regular",
+    }
+}
+
+/// A client that asks only for free space does not want the whole cache deleted.
+pub(super) fn only_as_needed(mut prune: Prune) -> Prune {
+    if prune.free > 0 && prune.keep == 0 {
+        prune.keep = u64::MAX;
+    }
+    prune
 }
 
 pub(super) async fn kept_files(State(ctx): State<ApiContext>, Path(key): Path<String>) -> Answer {
@@ -60,9 +72,7 @@ pub(super) async fn prune(State(ctx): State<ApiContext>, params: Params) -> Answ
         prune.keep = prune.keep.max(params.number(name)?.unwrap_or_default());
     }
     prune.free = params.number("min-free-space")?.unwrap_or_default();
-    if prune.free > 0 && prune.keep == 0 {
-        prune.keep = u64::MAX;
-    }
+    let prune = only_as_needed(prune);
     // No record has a label.
     let Pruned { ids, reclaimed } = match filters.has("label") {
         true => Pruned::default(),

@@ -13,9 +13,8 @@ const SECRETS: &str = "Shoal-Build-Secrets";
 /// Header with credentials by registry.
 const REGISTRIES: &str = "X-Registry-Config";
 /// Parameters that are refused, each with the values that ask for nothing and with what to do.
-const REFUSED: [(&str, &[&str], &str); 7] = [
+const REFUSED: [(&str, &[&str], &str); 6] = [
     ("remote", &[], "send the context's files: a context that the daemon fetches"),
-    ("session", &[], "set DOCKER_BUILDKIT=0: a session of BuildKit"),
     ("outputs", &["null", "[]"], "copy the files from a container of the image: another output"),
     ("squash", &["0", "false", "False"], "copy the files to a last stage: squashing layers"),
     ("cgroupparent", &[], "a build has a cgroup of its own: choosing its parent"),

@@ -25,11 +25,10 @@ pub(in crate::routes) async fn receive<T: Send + 'static>(
     client: Option<Extension<ClientConnection>>,
     work: impl FnOnce(Upload, &Cancel) -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    let (sender, chunks) = mpsc::channel(QUEUE);
+    let (sender, upload) = Upload::channel();
     // When this future is dropped, the work is cancelled.
     let cancel = Cancel::default();
     let _cancel_on_drop = cancel.on_drop();
-    let upload = Upload { chunks, rest: Bytes::new() };
     let work = in_own_thread(move || work(upload, &cancel));
     let mut chunks = body.into_data_stream();
     // After an error the rest of the upload is still read. A client that is still writing would not
@@ -59,6 +58,14 @@ pub(in crate::routes) async fn receive<T: Send + 'static>(
 pub(in crate::routes) struct Upload {
     chunks: mpsc::Receiver<io::Result<Bytes>>,
     rest: Bytes,
+}
+
+impl Upload {
+    /// The upload ends when the sender is dropped.
+    pub(in crate::routes) fn channel() -> (mpsc::Sender<io::Result<Bytes>>, Upload) {
+        let (sender, chunks) = mpsc::channel(QUEUE);
+        (sender, Upload { chunks, rest: Bytes::new() })
+    }
 }
 
 impl Read for Upload {
