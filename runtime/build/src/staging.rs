@@ -162,6 +162,19 @@ impl Staging {
         Ok(Context { directory: self.directory, dockerfile: outline.0, options })
     }
 
+    /// Refuses a context of this many bytes before it fills the disk that containers use, too.
+    ///
+    /// # Errors
+    /// If it would not leave the disk's reserve free.
+    pub fn check_space(&self, bytes: u64) -> Result<(), BuildError> {
+        let (free, reserve) = self.builder.places.space();
+        if bytes > free.saturating_sub(reserve) {
+            tracing::debug!(bytes, free, reserve, "a context does not fit on the disk");
+            return Err(BuildError::DiskFull);
+        }
+        Ok(())
+    }
+
     fn path(&self, slot: Slot) -> PathBuf {
         directory_of(&self.directory.path, slot.into()).expect("a slot is never an image")
     }

@@ -86,6 +86,8 @@ fn buildx_builds_and_then_sends_only_what_has_changed() {
         assert!(failed.contains(words), "{failed}");
     }
     assert!(place.run(&format!("! {build} --output out")).contains("docker-container"));
+    let huge = format!("truncate -s 8T app/huge; ! {web}; rm app/huge");
+    assert!(place.run(&huge).contains("not enough space"));
 
     let until_running = "timeout 120 sh -c 'until grep -qs \" running$\" log; do sleep 0.1; done'";
     place.run(&format!(

@@ -3,7 +3,7 @@ use crate::{error::ApiError, routes::images::transfer::Upload};
 use axum::{body::Bytes, http::StatusCode};
 use shoal_build::{BuildError, ContextKey, Repository, SecretSource, Slot, Staging, UsedPaths};
 use shoal_buildkit::{
-    BuildRequest, Directory, Error, ExtraFile, Filter, Progress, Session, Sessions, Source,
+    BuildRequest, Directory, Entry, Error, ExtraFile, Filter, Progress, Session, Sessions, Source,
     ignore_patterns,
 };
 use shoal_common::{boxed, spawn_blocking};
@@ -168,6 +168,8 @@ impl DirectoryCopy<'_> {
         progress: &Progress,
     ) -> Result<(), ApiError> {
         let transfer = self.session.list(self.name, &self.filter).await?;
+        let sizes = transfer.entries().iter().map(Entry::size);
+        staging.check_space(sizes.fold(0, u64::saturating_add))?;
         let mut list = staging.kept_list(self.key.clone()).await?;
         if !reuses_files {
             list.forget_kept();
