@@ -229,7 +229,7 @@ pub(crate) fn compose() -> Option<PathBuf> {
 
 /// Debian's newest buildx, unpacked below `target/`. Compose rejects conda-forge's, which has no version.
 pub(crate) fn buildx() -> Option<PathBuf> {
-    let directory = workspace::root().join("target/docker-buildx");
+    let directory = workspace::root().join("target/debian-buildx");
     let program = directory.join("usr/libexec/docker/cli-plugins/docker-buildx");
     if !program.is_file() {
         println!("Unpacking Debian's newest buildx under target/, for a test: not installed.");
@@ -237,6 +237,11 @@ pub(crate) fn buildx() -> Option<PathBuf> {
         unpacked.inspect_err(|error| eprintln!("buildx is not available: {error:#}")).ok()?;
     }
     Some(program)
+}
+
+/// conda-forge's buildx. Unlike Debian's, it looks for policies.
+pub(crate) fn newest_buildx() -> Option<PathBuf> {
+    from_conda_forge("docker-buildx")
 }
 
 /// conda-forge's docker client. That of Debian 12 does not pass `docker build` to buildx.

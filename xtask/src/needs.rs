@@ -74,6 +74,7 @@ const PROGRAMS: &[(&str, Get)] = &[
     ("SHOAL_DOCKERD", docker::newest_daemon),
     ("SHOAL_DOCKER_PY", docker::python_sdk),
     ("SHOAL_FIREWALLS", docker::firewalls),
+    ("SHOAL_NEWEST_BUILDX", docker::newest_buildx),
     ("SHOAL_NEWEST_DOCKER", docker::newest_client),
     ("SHOAL_NGINX", docker::nginx),
     ("SHOAL_OTLP_PY", docker::otlp_definitions),

@@ -150,7 +150,7 @@ pub(crate) fn find_dockerfile(
 }
 
 /// A text of the context. Links are followed as if the context were the root.
-fn read(root: &Rootfs, name: &str) -> Result<Option<String>, BuildError> {
+pub(crate) fn read(root: &Rootfs, name: &str) -> Result<Option<String>, BuildError> {
     let invalid = |why: String| BuildError::Invalid(format!("cannot read {name}: {why}"));
     let mut bytes = Vec::new();
     let file = root.open_regular(Path::new(name), OpenOptions::new().read(true));

@@ -131,6 +131,19 @@ impl Staging {
         in_own_thread(move || repository.move_files(&clone, &staging.path(slot))).await
     }
 
+    /// Whether the main context has this text file.
+    ///
+    /// # Errors
+    /// If it has something of this name that cannot be read.
+    pub async fn has_file(&self, name: String) -> Result<bool, BuildError> {
+        let path = self.path(Slot::Main);
+        let read = move || {
+            let root = Rootfs::open(&path).at("open", &path)?;
+            Ok(context::read(&root, &name)?.is_some())
+        };
+        in_own_thread(read).await
+    }
+
     /// The content of a Dockerfile in the main context.
     ///
     /// # Errors

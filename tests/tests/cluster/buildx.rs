@@ -148,3 +148,28 @@ fn compose_bakes_shared_linked_and_remote_contexts() {
     );
     assert!(seen.trim_end().ends_with("local\nremote"), "{seen}");
 }
+
+#[test]
+fn the_newest_buildx_builds_remote_contexts_unless_they_have_a_policy() {
+    let Some(buildx) = provided("SHOAL_NEWEST_BUILDX", "builds with policies") else { return };
+    let cluster = cluster();
+    let node = cluster.node(SPARE);
+    let Some(place) = Workplace::new(node, cluster.directory().join("policies")) else { return };
+    symlink(buildx, place.directory.join("newest")).unwrap();
+    place.write("open/Dockerfile", "FROM shoal-web:1\n");
+    place.write("strict/Dockerfile", "FROM shoal-web:1\n");
+    place.write("strict/Dockerfile.rego", "package docker\ndecision := {\"allow\": false}\n");
+    let seen = place.run(
+        "git init -qb main; git add .; git -c user.name=a -c user.email=a@b commit -qm a
+        git update-server-info
+        busybox httpd -f -p 127.0.0.1:8134 >/dev/null 2>&1 &
+        trap \"kill $!\" EXIT
+        tar -C open -c . | newest build -q -
+        newest build -q http://127.0.0.1:8134/.git#main:open
+        for context in strict http://127.0.0.1:8134/.git#main:strict; do
+            newest build -q $context 2>&1 | grep -c 'support source policies' || true
+        done",
+    );
+    let lines = Vec::from_iter(seen.lines());
+    assert!(matches!(lines[..], [first, second, "1", "1"] if first == second), "{seen}");
+}

@@ -56,14 +56,24 @@ const BRIDGE_CAPABILITIES: [&str; 8] = [
     "gateway.solve.evaluate",
     "gateway.evaluate",
 ];
-/// Without the last four, a client that wants to send a graph would advise upgrading BuildKit.
-const GRAPH_CAPABILITIES: [&str; 6] = [
+/// All but the first two only let a client send the graph of a remote context, and so get
+/// [`Error::Graph`]. Otherwise it would fail with the advice to upgrade BuildKit.
+const GRAPH_CAPABILITIES: [&str; 15] = [
     "exporter.multiple",
     "gc.freespacefilter",
     "constraints",
     "platform",
     "meta.description",
+    "file.base",
     "source.http",
+    "source.git",
+    "source.git.checksum",
+    "source.git.fullurl",
+    "source.git.httpauth",
+    "source.git.keepgitdir",
+    "source.git.knownsshhosts",
+    "source.git.mountsshsock",
+    "source.git.subdir",
 ];
 
 /// The connections, sessions and builds of all clients. Clones share them.

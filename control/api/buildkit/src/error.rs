@@ -2,6 +2,8 @@
 
 use tonic::Status;
 
+const GRAPHS: &str = "build graphs (LLB), or a Dockerfile or Bake file at a URL";
+
 /// Why a call or a build has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -11,6 +13,10 @@ pub enum Error {
          create --name kit --driver docker-container`, and build with `--builder kit --load`"
     )]
     Unsupported(String),
+    /// The client has sent a graph. buildx does so to look for a policy in a remote context, and goes on
+    /// only if the error says "not found". The build then checks [`crate::BuildRequest::policy_file`].
+    #[error("Dockerfile not found in the request. {}", Error::Unsupported(GRAPHS.to_owned()))]
+    Graph,
     /// The client has not followed the protocol, or an option is not valid.
     #[error("{0}")]
     Invalid(String),

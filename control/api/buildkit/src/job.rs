@@ -159,6 +159,10 @@ impl Runner<'_> {
 
     async fn build(&mut self, request: BridgeRequest) -> Result<String, Error> {
         let request = BuildRequest::read(self.solve, request)?;
+        let checker = &self.solve.source_policy_session;
+        if !checker.is_empty() && !self.sessions.get(checker).await?.allows_all_sources().await {
+            return Err(Error::Unsupported("source policies".to_owned()));
+        }
         let built = self.backend.build(request, self.sessions.clone(), &mut self.progress).await;
         self.progress.end(built.as_ref().err()).await;
         built

@@ -47,6 +47,8 @@ pub struct BuildRequest {
     pub dockerfile_directory: Option<Directory>,
     /// The Dockerfile's path there.
     pub dockerfile: String,
+    /// A policy that the client would apply if the main context had this file. The build must fail then.
+    pub policy_file: Option<String>,
     /// The named contexts.
     pub contexts: BTreeMap<String, Source>,
     /// The other options, as the parameters of `POST /build` that mean the same.
@@ -101,11 +103,17 @@ impl BuildRequest {
             },
         };
         let usual = matches!(context, Source::Local(_)).then_some("dockerfile");
+        let dockerfile_directory = option("dockerfilekey").or(usual).map(local);
+        let dockerfile = option("filename").unwrap_or("Dockerfile").to_owned();
+        let wants_policy = !solve.source_policy_session.is_empty()
+            && matches!(context, Source::Remote(_))
+            && dockerfile_directory.is_none();
         let request = BuildRequest {
             session: solve.session.clone(),
             context,
-            dockerfile_directory: option("dockerfilekey").or(usual).map(local),
-            dockerfile: option("filename").unwrap_or("Dockerfile").to_owned(),
+            dockerfile_directory,
+            policy_file: wants_policy.then(|| format!("{dockerfile}.rego")),
+            dockerfile,
             contexts: BTreeMap::new(),
             parameters: Vec::new(),
             warnings: Vec::new(),
@@ -128,7 +136,7 @@ impl BuildRequest {
 
 /// Accepts only builds of Dockerfiles.
 fn check_kind(solve: &SolveRequest, bridge: &BridgeRequest) -> Result<(), Error> {
-    if solve.source_policy.is_some() || !solve.source_policy_session.is_empty() {
+    if solve.source_policy.is_some() {
         return Err(unsupported("source policies"));
     }
     if bridge.inputs.contains_key("context") || bridge.inputs.contains_key("dockerfile") {
@@ -142,7 +150,7 @@ fn check_kind(solve: &SolveRequest, bridge: &BridgeRequest) -> Result<(), Error>
         {
             Ok(())
         }
-        "" => Err(unsupported("build graphs (LLB), or a Dockerfile at a URL")),
+        "" => Err(Error::Graph),
         other => Err(unsupported(format!("the frontend {other} {syntax}").trim_end())),
     }
 }

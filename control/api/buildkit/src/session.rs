@@ -3,7 +3,7 @@
 use crate::{
     Error,
     grpc::{self, PING_INTERVAL, PING_TIMEOUT, in_time},
-    messages::{Credentials, Data, Name},
+    messages::{Credentials, Data, Decision, Name, PolicyResponse},
     registry::Registry,
 };
 use bytes::Bytes;
@@ -140,6 +140,14 @@ impl Session {
 }
 
 impl Session {
+    /// Whether the client allows every source. buildx offers to check sources even if it has no policy,
+    /// and only then allows a request that names none.
+    pub(crate) async fn allows_all_sources(&self) -> bool {
+        let method = "moby.buildkit.v1.sourcepolicy.policysession.PolicyVerifier/CheckPolicy";
+        let answer = self.ask::<PolicyResponse>(method, "").await;
+        matches!(answer, Ok(Some(PolicyResponse { decision: Some(Decision::ALLOW) })))
+    }
+
     /// Asks for something by its name. `None` if the client does not have it.
     async fn ask<M: Message + Default + 'static>(
         &self,

@@ -2,7 +2,7 @@
 
 use crate::{
     grpc,
-    messages::{Packet, SolveRequest, Stat},
+    messages::{Decision, Packet, PolicyResponse, SolveRequest, Stat},
     session::ID_HEADER,
     *,
 };
@@ -72,7 +72,12 @@ fn rest_of_transfer() -> Vec<Packet> {
 
 /// Builds with the session `one`, and returns the error.
 async fn build(client: Client) -> Option<String> {
+    build_with_policies(client, "").await
+}
+
+async fn build_with_policies(client: Client, checker: &str) -> Option<String> {
     let solve = SolveRequest {
+        source_policy_session: checker.to_owned(),
         id: "build".to_owned(),
         session: "one".to_owned(),
         frontend: "dockerfile.v0".to_owned(),
@@ -112,4 +117,23 @@ async fn a_build_fails_and_its_session_is_forgotten_when_its_client_disappears()
     let (error, ()) = tokio::join!(build(client.clone()), disappear);
     assert!(error.unwrap().starts_with("cannot get the build's input"));
     assert!(client.sessions.get("one").await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_offers_to_check_sources_builds_only_if_it_allows_all() {
+    let denial = Some(Decision { action: 1 });
+    for (decision, builds) in [(Some(Decision::ALLOW), true), (denial, false), (None, false)] {
+        let client = Endpoint::default().client("uid:0", Arc::new(Fetcher));
+        offer(&client.sessions, rest_of_transfer()).await;
+        let mut headers = HeaderMap::new();
+        headers.insert(ID_HEADER, "checker".parse().unwrap());
+        let connection = TokioIo::new(client.sessions.open(&headers).await.unwrap());
+        let service = service_fn(move |_| {
+            let response = grpc::respond(PolicyResponse { decision: decision.clone() });
+            async { Ok::<_, Infallible>(response) }
+        });
+        spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(connection, service));
+        let refusal = Error::Unsupported("source policies".to_owned()).to_string();
+        assert_eq!(build_with_policies(client, "checker").await, (!builds).then_some(refusal));
+    }
 }

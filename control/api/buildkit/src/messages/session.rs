@@ -10,6 +10,23 @@ pub(crate) struct Credentials {
     pub(crate) secret: String,
 }
 
+/// The client's verdict on a source. It has no decision if it needs more facts first.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct PolicyResponse {
+    #[prost(message, optional, tag = "1")]
+    pub(crate) decision: Option<Decision>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Decision {
+    #[prost(int32, tag = "1")]
+    pub(crate) action: i32,
+}
+
+impl Decision {
+    pub(crate) const ALLOW: Decision = Decision { action: 0 };
+}
+
 /// fsutil's message for both directions of a transfer.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Packet {

@@ -74,7 +74,7 @@ fn contexts_come_from_shared_sessions_images_and_other_targets() {
 #[test]
 fn what_buildah_cannot_do_names_the_container_builder() {
     let moby = || solve("moby", &[]);
-    let with_policy = SolveRequest { source_policy_session: "own".to_owned(), ..moby() };
+    let with_policy = SolveRequest { source_policy: Some(crate::messages::Empty {}), ..moby() };
     for (solve, bridge, what) in [
         (solve("local", &[]), bridge(&[]), "--output type=local"),
         (solve("image", &[("push", "true")]), bridge(&[]), "--output type=image"),
@@ -88,4 +88,18 @@ fn what_buildah_cannot_do_names_the_container_builder() {
         let text = BuildRequest::read(&solve, bridge).unwrap_err().to_string();
         assert!(text.contains(what) && text.contains("docker-container"), "{text}");
     }
+}
+
+#[test]
+fn a_policy_in_a_remote_context_is_left_for_the_build_to_find() {
+    let probe = BuildRequest::read(&solve("moby", &[]), BridgeRequest::default());
+    assert!(probe.unwrap_err().to_string().contains("not found"));
+    let policy_file = |session: &str, options| {
+        let solve = SolveRequest { source_policy_session: session.into(), ..solve("moby", &[]) };
+        BuildRequest::read(&solve, bridge(options)).unwrap().policy_file
+    };
+    let remote = [("context", "git://host/a"), ("filename", "ci/File")];
+    assert_eq!(policy_file("own", &remote).unwrap(), "ci/File.rego");
+    assert_eq!(policy_file("", &remote), None);
+    assert_eq!(policy_file("own", &[]), None);
 }

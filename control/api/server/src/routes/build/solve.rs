@@ -52,6 +52,11 @@ impl Solver<'_> {
             progress.begin("[internal] load build context".to_owned()).await;
             fetcher.fetch(Slot::Main, &wanted.context, UsedPaths::All, None, progress).await?;
         }
+        if let Some(name) = &wanted.policy_file
+            && staging.has_file(name.clone()).await?
+        {
+            return Err(Error::Unsupported(format!("source policies such as {name}")).into());
+        }
         progress
             .begin(format!("[internal] load build definition from {}", wanted.dockerfile))
             .await;
