@@ -75,8 +75,7 @@ async fn distribution(
     };
     let image = Reference::parse(name)?;
     if let Some(loaded) = loaded(&ctx, &image).await? {
-        let digests = loaded.repo_digests.iter().filter_map(|d| d.split_once('@'));
-        let digest = digests.map(|(_, digest)| digest).next().ok_or_else(|| {
+        let digest = own_digest(&image, &loaded.repo_digests).ok_or_else(|| {
             ApiError::not_found(format!(
                 "no manifest digest is known for {name}: it was loaded from an archive without one"
             ))
@@ -94,6 +93,12 @@ async fn distribution(
         },
         "Platforms": found.platforms.iter().map(platform).collect::<Vec<_>>(),
     })))
+}
+
+/// The client appends the digest to the name. With that of another repository, the result would name no image.
+fn own_digest<'a>(name: &Reference, repo_digests: &'a [String]) -> Option<&'a str> {
+    let prefix = format!("{}@", name.familiar_repository());
+    repo_digests.iter().find_map(|pinned| pinned.strip_prefix(&prefix))
 }
 
 /// Returns only the ports that an image exposes, for clients that may run it but neither inspect nor
@@ -194,4 +199,18 @@ pub(super) async fn keep_digest(
             "image {image} keeps its current digest, because the registry lookup failed: {cause}"
         )
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_name_is_pinned_only_to_a_digest_of_its_own_repository() {
+        let known = ["registry.test/web@sha256:1".to_owned(), "web@sha256:2".to_owned()];
+        let digest = |name: &str| own_digest(&Reference::parse(name).unwrap(), &known);
+        assert_eq!(digest("docker.io/library/web:1"), Some("sha256:2"));
+        assert_eq!(digest("other:1"), None);
+        assert_eq!(digest(&format!("sha256:{}", "a".repeat(64))), None);
+    }
 }
