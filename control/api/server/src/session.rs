@@ -19,14 +19,17 @@ use axum::{
 use hyper::{ext::ReasonPhrase, upgrade::OnUpgrade};
 use shoal_common::DetachKeys;
 use shoal_containers::{AttachInput, ExecInput, Stream};
-use std::{future::pending, io};
+use std::{future::pending, io, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::mpsc,
+    time::timeout,
 };
 
 /// Bytes read from a client at once.
 const READ: usize = 16 << 10;
+/// How long a client may keep its connection after the end of the output.
+const LINGER: Duration = Duration::from_secs(30);
 
 /// The connection of a request, which may become the session's.
 pub(crate) struct Upgrade {
@@ -188,6 +191,13 @@ impl Session {
             () = hung_up => SessionEnd::Client,
         }
     }
+}
+
+/// Call this after the end of the output is sent. Closing a socket that has unread input resets the
+/// connection, and the client then loses the output that is still on its way.
+pub(crate) async fn discard_input(from: &mut (impl AsyncRead + Unpin)) {
+    // Whether the client closes, fails or stays, nothing more is owed to it.
+    let _ = timeout(LINGER, tokio::io::copy(from, &mut tokio::io::sink())).await;
 }
 
 #[cfg(test)]

@@ -157,6 +157,7 @@ pub(super) async fn attach(
                 }
                 let (mut from, mut to) = tokio::io::split(TokioIo::new(connection));
                 attached.run(&mut from, &mut to).await;
+                session::discard_input(&mut from).await;
             }
             Err(e) => tracing::debug!(error = %e, "a client left before it was attached"),
         }

@@ -4,7 +4,7 @@ use crate::{
     context::ApiContext,
     error::Answer,
     server::ClientConnection,
-    session::{Input, InputEnd, Session, SessionEnd},
+    session::{Input, InputEnd, Session, SessionEnd, discard_input},
     stream,
 };
 use bytes::Bytes;
@@ -133,6 +133,7 @@ impl Launch {
             SessionEnd::Output => {
                 self.end(exit).await;
                 let _ = to.shutdown().await;
+                discard_input(&mut from).await;
             }
             left => {
                 let _ = to.shutdown().await;
