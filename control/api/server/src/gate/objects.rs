@@ -86,9 +86,10 @@ pub(super) async fn check(
     let (id, node) = match route.object {
         Object::Nothing => return Ok(()),
         Object::Exec => (None, execs.node_of(permit, &reference)?),
-        Object::Container | Object::NewExec => {
+        Object::Container | Object::NewExec | Object::OpenContainer => {
             let exec = match route.object {
                 Object::NewExec => Some(read_exec(request).await?),
+                Object::OpenContainer => Some(docker::ExecConfig::default()),
                 _ => None,
             };
             let found = ctx.read(|state| container(state, permit, &reference, exec.as_ref()))??;
@@ -187,7 +188,11 @@ fn of_cluster(
         }
         Object::Image => (scope.has_image(&Reference::parse(reference)?), None),
         Object::RunnableImage => (scope.check_image(reference).is_ok(), None),
-        Object::Nothing | Object::Container | Object::NewExec | Object::Exec => (false, None),
+        Object::Nothing
+        | Object::Container
+        | Object::NewExec
+        | Object::OpenContainer
+        | Object::Exec => (false, None),
     };
     match is_own {
         true => Ok(id.cloned()),

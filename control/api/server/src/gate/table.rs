@@ -48,6 +48,8 @@ pub(crate) enum Object {
     Container,
     /// The same, for a command in it.
     NewExec,
+    /// The same, for its streams, signals and files, which give as much as a command.
+    OpenContainer,
     /// An exec that the token has created.
     Exec,
 }
@@ -134,6 +136,12 @@ pub(crate) const ROUTES: &[Route] = &[
     route("GET /containers/{}/stats", Readers, Container, AsItIs),
     route("GET /containers/{}/logs", Viewers, Container, AsItIs),
     route("POST /containers/{}/exec", Deployers, NewExec, All),
+    route("POST /containers/{}/attach", Deployers, OpenContainer, AsItIs),
+    route("POST /containers/{}/resize", Deployers, OpenContainer, AsItIs),
+    route("POST /containers/{}/kill", Deployers, OpenContainer, AsItIs),
+    route("GET /containers/{}/archive", Deployers, OpenContainer, AsItIs),
+    route("HEAD /containers/{}/archive", Deployers, OpenContainer, AsItIs),
+    route("PUT /containers/{}/archive", Deployers, OpenContainer, AsItIs),
     route("POST /exec/{}/start", Deployers, Exec, AsItIs),
     route("POST /exec/{}/resize", Deployers, Exec, AsItIs),
     route("GET /exec/{}/json", Deployers, Exec, All),
@@ -194,7 +202,8 @@ const LOGGED_READS: [&str; 9] = [
 ];
 
 /// These change nothing that matters, and come often.
-const UNLOGGED_POSTS: [&str; 11] = [
+const UNLOGGED_POSTS: [&str; 12] = [
+    "POST /shoal/stacks/{}/runs/{}/renew",
     "POST /shoal/stacks/{}/renew",
     "POST /shoal/binds/survey",
     "POST /shoal/binds/image-preview",

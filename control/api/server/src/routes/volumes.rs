@@ -1,7 +1,7 @@
 //! Volumes of this node.
 use super::{
     created, labels,
-    methods::{get, post},
+    methods::{delete, get, post},
     no_content, ok,
     unneeded::{Unneeded, with_warning},
 };
@@ -36,6 +36,8 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/volumes/prune", post(prune))
         // Names of plugins' volumes may have slashes.
         .route("/volumes/{*name}", get(inspect).delete(remove).put(update))
+        // A manager forwards only this form to another node.
+        .route("/shoal/volumes/{name}", delete(remove))
 }
 
 /// Runs a blocking operation on the volumes: disks and plugins may be slow.

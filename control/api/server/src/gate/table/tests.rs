@@ -6,7 +6,7 @@ const ADMIN: [(&str, &str); 5] = [
     (
         "GET",
         "/swarm /swarm/unlockkey /images/get /images/search /system/df /plugins /plugins/privileges \
-         /containers/{}/archive /containers/{}/changes /containers/{}/export /containers/{}/top \
+         /containers/{}/changes /containers/{}/export /containers/{}/top \
          /containers/{}/attach/ws /distribution/{*} /shoal/all/{} \
          /shoal/audit /shoal/backup \
          /shoal/balancer /shoal/balancer/{} /shoal/bans /shoal/connections /shoal/connections/recent \
@@ -21,8 +21,8 @@ const ADMIN: [(&str, &str); 5] = [
         "POST",
         "/auth /build /build/prune /commit /grpc /session /containers/create /containers/prune \
          /moby.buildkit.v1.Control/{} /moby.buildkit.v1.frontend.LLBBridge/{} \
-         /containers/{}/attach /containers/{}/kill /containers/{}/pause /containers/{}/rename \
-         /containers/{}/resize /containers/{}/restart /containers/{}/start /containers/{}/stop \
+         /containers/{}/pause /containers/{}/rename \
+         /containers/{}/restart /containers/{}/start /containers/{}/stop \
          /containers/{}/unpause /containers/{}/update /containers/{}/wait /images/create /images/prune \
          /networks/prune /networks/{}/connect /networks/{}/disconnect /nodes/{}/update /plugins/create \
          /plugins/pull /swarm/init /swarm/join /swarm/leave /swarm/unlock /swarm/update /volumes/create \
@@ -35,15 +35,12 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/binds/keep /shoal/node-binds/keep /shoal/node-binds/report /shoal/node-binds/seed-preview \
          /shoal/tokens /shoal/volume-conversions /shoal/node-conversions /shoal/volume-moves/{}",
     ),
-    (
-        "PUT",
-        "/containers/{}/archive /volumes/{*} /shoal/volumes/{}/archive /shoal/volumes/{}/trial/archive",
-    ),
+    ("PUT", "/volumes/{*} /shoal/volumes/{}/archive /shoal/volumes/{}/trial/archive"),
     (
         "DELETE",
         "/containers/{} /containers/{}/{} /nodes/{} /volumes/{*} \
          /shoal/guests/{} /shoal/http /shoal/tokens/{} \
-         /shoal/volume-copies/{}/{} /shoal/log-level /shoal/volume-moves/{}",
+         /shoal/volume-copies/{}/{} /shoal/volumes/{} /shoal/log-level /shoal/volume-moves/{}",
     ),
     ("*", "/containers/{}/checkpoints /images/{*} /plugins/{*}"),
 ];
