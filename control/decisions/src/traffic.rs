@@ -37,6 +37,8 @@ pub struct Resolver<'a> {
     groups: BTreeMap<GroupId<'a>, Pool<'a>>,
     /// By the ID of the service whose traffic they share.
     canaries: BTreeMap<&'a str, Vec<CanaryShare<'a>>>,
+    /// The jobs of `compose run`, by the full name of their service.
+    runs: BTreeMap<&'a str, Vec<&'a TableService>>,
 }
 
 impl<'a> Resolver<'a> {
@@ -47,8 +49,14 @@ impl<'a> Resolver<'a> {
             by_name: named.map(|service| (service.name.as_str(), service)).collect(),
             groups: groups(table),
             canaries: BTreeMap::new(),
+            runs: BTreeMap::new(),
         };
         for service in &table.services {
+            if let Some(origin) = &service.options.run_of
+                && !service.is_container()
+            {
+                resolver.runs.entry(origin).or_default().push(service);
+            }
             if let Some(canary) = &service.options.canary
                 && let Some(main) = resolver.find(service, &canary.of)
                 && main.id != service.id
@@ -114,7 +122,8 @@ impl<'a> Resolver<'a> {
         let limited = options.limited.iter().map(|entry| (&entry.from, Some(entry)));
         let mut callers = Vec::new();
         for (name, limit) in whole.chain(limited) {
-            let named = self.callers_named(service, name);
+            let mut named = self.callers_named(service, name);
+            named.extend(self.runs_named(service, name, &named));
             callers.extend(named.into_iter().map(|caller| Permit { caller, limit }));
         }
         Access::Listed { callers, outside: options.admits_outside() }
@@ -128,6 +137,24 @@ impl<'a> Resolver<'a> {
         let group =
             self.groups.iter().find(|(group, _)| name != OUTSIDE && group.is_named_by(by, name));
         group.map_or_else(Vec::new, |(_, pool)| pool.members.clone())
+    }
+
+    /// The runs of the services that an entry names. A step such as a migration may only have runs.
+    fn runs_named(
+        &self,
+        by: &TableService,
+        name: &str,
+        found: &[&TableService],
+    ) -> Vec<&'a TableService> {
+        if self.runs.is_empty() || name == OUTSIDE {
+            return Vec::new();
+        }
+        let mut origins = Vec::from_iter(found.iter().map(|service| service.name.clone()));
+        if origins.is_empty() {
+            origins.extend(by.options.candidates(name));
+        }
+        let runs = origins.iter().filter_map(|origin| self.runs.get(origin.as_str()));
+        runs.flatten().copied().collect()
     }
 
     /// The service's whole group, or only the service.

@@ -25,8 +25,8 @@ pub use shoal_labels::HTTP_PORTS as HTTP_PORTS_LABEL;
 use shoal_labels::{
     AFFINITY, AFFINITY_TIMEOUT, ALGORITHM, ALLOW_FROM, ALLOW_TO, CANARY_HEADER, CANARY_WEIGHT,
     DNS_NETWORKS as NETWORKS, DNS_PORTS as PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT,
-    POLICY_LIMITED as LIMITED, PREFER, PREFER_LOCAL, SCALE_MIN, SPILL_AT, TRANSPORT, WAIT, WATCH,
-    name,
+    POLICY_LIMITED as LIMITED, PREFER, PREFER_LOCAL, RUN_OF, SCALE_MIN, SPILL_AT, TRANSPORT, WAIT,
+    WATCH, name,
 };
 use shoal_labels::{InvalidValue, Watch, parse_flag, parse_integer, parse_time};
 use std::{collections::BTreeMap, net::IpAddr};
@@ -193,6 +193,9 @@ pub struct ServiceOptions {
     /// Whether its callers are recorded. The two lists above then do not apply, and are empty.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub watches_callers: bool,
+    /// For a job of `compose run`: the full name of the service for which other policies take it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run_of: Option<String>,
     /// Which clients its published ports admit.
     #[serde(skip_serializing_if = "ClientPolicy::is_open")]
     pub clients: ClientPolicy,
@@ -408,6 +411,7 @@ impl ServiceOptions {
             _ if FOR_REQUESTS.contains(&label) => {
                 self.requests.insert(label.to_owned(), value.to_owned());
             }
+            RUN_OF => self.run_of = Some(value.to_owned()),
             STACK => self.stack = Some(value.to_owned()),
             _ => {}
         }
@@ -477,7 +481,7 @@ fn is_option(label: &str) -> bool {
     [BALANCING_PREFIX, POLICY_PREFIX, DNS_PREFIX].iter().any(|prefix| label.starts_with(prefix))
         && label != ALLOW_TO
         || FOR_REQUESTS.contains(&label)
-        || label == SCALE_MIN
+        || [SCALE_MIN, RUN_OF].contains(&label)
 }
 
 /// The stack of a service or network with these labels.

@@ -1,7 +1,7 @@
 //! What services of one stack share as they would on one host: a node, and a network namespace.
 use crate::{Node, Service, docker};
 use serde::{Deserialize, Serialize};
-use shoal_labels::{MAY_FINISH, NETWORK_OF, NETWORK_WAIT, PLACEMENT_GROUP, is_on, word};
+use shoal_labels::{MAY_FINISH, NETWORK_OF, NETWORK_WAIT, PLACEMENT_GROUP, RUN_OF, is_on, word};
 
 const STACK: &str = "com.docker.stack.namespace";
 
@@ -57,6 +57,16 @@ impl Service {
     /// Whether a task that exits with 0 by itself has done its work, and is not restarted.
     pub fn may_finish(&self) -> bool {
         is_on(&self.spec.labels, MAY_FINISH)
+    }
+
+    /// For a job of `compose run`: the full name of its service, which need not exist.
+    pub fn run_of(&self) -> Option<&str> {
+        self.spec.labels.as_ref()?.get(RUN_OF).map(String::as_str)
+    }
+
+    /// The name in its claims on volumes. A job of `compose run` uses its service's claims.
+    pub fn claimant(&self) -> &str {
+        self.run_of().unwrap_or(self.name())
     }
 }
 

@@ -8,7 +8,8 @@ mod running;
 mod stored;
 
 pub use call::{
-    Acquisition, Author, Beginning, LEASE_HEADER, LEASE_TIME, LeaseAction, LeaseId, StackCall,
+    AWAITS_CLIENT, Acquisition, Author, Beginning, LEASE_HEADER, LEASE_TIME, LeaseAction, LeaseId,
+    RUN_TIME, StackCall,
 };
 pub use content::{Condition, MountRecord, Prerequisite, RevisionContent, RevisionService};
 pub use running::{running_content, running_stacks, services_of};

@@ -142,6 +142,8 @@ pub struct VolumeCopy {
     pub state: String,
     /// The services that use this copy.
     pub services: Vec<String>,
+    /// Whether the volume has a standby or backups, also from a removed service.
+    pub protected: bool,
     /// Host name of the node that it is moving to.
     pub moving_to: Option<String>,
     /// Bytes of its files, if the node was asked and has answered.

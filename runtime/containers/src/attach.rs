@@ -132,6 +132,13 @@ impl Runtime {
         self.shared.events.publish(&container, "attach", &[]);
         Ok(attachment)
     }
+
+    /// Whether a client has attached to a container, and waits for its start.
+    pub fn has_waiting_client(&self, reference: &str) -> Result<bool, RuntimeError> {
+        let container = self.shared.find(reference)?;
+        let clients = container.clients.lock();
+        Ok(clients.iter().any(|client| !client.output.is_closed()))
+    }
 }
 
 /// Keeps a client until the container is started.

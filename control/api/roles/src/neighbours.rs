@@ -38,9 +38,17 @@ impl Scope<'_> {
         VolumeNames::of(spec).try_for_each(|own| self.check_users(&own))?;
         self.check_path_users(spec)?;
         self.check_group(spec)?;
+        self.check_origin(spec)?;
         self.check_hosts(spec)?;
         self.check_frontends(spec, present)?;
         self.check_aliases(spec)
+    }
+
+    /// Policies admit a job of `compose run` wherever they admit its service.
+    fn check_origin(&self, spec: &docker::ServiceSpec) -> Verdict {
+        let origin = spec.labels.as_ref().and_then(|labels| labels.get(shoal_labels::RUN_OF));
+        let origin = origin.and_then(|name| self.state.service_named(name));
+        origin.map_or(Ok(()), |origin| self.check_open(origin, &origin.spec))
     }
 
     /// Members of a group draw each other to their nodes, and may share a network namespace.

@@ -107,6 +107,10 @@ pub(super) fn should_restart(
     last: &Task,
     slot: &[&Task],
 ) -> bool {
+    // Not even a volume's move repeats a command of `compose run`.
+    if service.run_of().is_some() {
+        return false;
+    }
     let policy = last.spec.restart_policy.as_ref();
     let complete = last.status.state == TaskState::Complete;
     if last.times.stopped_for_move && !ended_by_itself(last) || has_lost_network(last) {

@@ -20,6 +20,7 @@ pub(super) fn is_arriving(plan: &mut Plan<'_>, service: &Service) -> bool {
     let state = plan.state;
     let waits = plan.now.since(service.meta.created) < MAX_WAIT
         && stack(service).is_some()
+        && service.run_of().is_none()
         // With this label, the client has already chosen a node that suits the whole stack.
         && crate::schedules::label(&service.spec, shoal_labels::FIRST_NODE).is_none()
         && !service.mode().is_global()

@@ -123,7 +123,8 @@ fn ending(kind: Kind, service: &str) -> String {
 pub fn inherited(state: &State, spec: &ServiceSpec) -> Labels {
     let mut records = PROTECTIONS.values(state);
     let mut labels = Labels::new();
-    if records.is_empty() {
+    // A job of `compose run` only visits the data.
+    if records.is_empty() || label(spec, shoal_labels::RUN_OF).is_some() {
         return labels;
     }
     let present = spec.name.as_deref().and_then(|name| state.service_named(name));

@@ -7,7 +7,7 @@ use super::{
 use crate::scheduler::candidates;
 use shoal_model::{
     Change, Cluster, CurrentVolume, Node, Object, Service, State, Task, TaskState, Timestamp,
-    VolumeClaim, VolumeCopy, data::DataId,
+    VolumeClaim, VolumeCopy, data::DataId, protection::PROTECTIONS,
 };
 use std::{
     cmp::Reverse,
@@ -279,6 +279,7 @@ pub fn current_volumes(state: &State) -> Vec<CurrentVolume> {
 /// Every node's named local volumes, by name and node.
 pub fn volume_copies(state: &State) -> Vec<VolumeCopy> {
     let (volumes, mut list) = (Volumes::of(state), Vec::new());
+    let protected = BTreeSet::from_iter(PROTECTIONS.values(state).into_iter().map(|it| it.volume));
     let mut disputed = generations::claimed_volumes(state);
     disputed.retain(|name| volumes.compare(name).dispute().is_some());
     for node in state.nodes.values() {
@@ -304,11 +305,13 @@ pub fn volume_copies(state: &State) -> Vec<VolumeCopy> {
                 _ => "current",
             };
             let moving = node.move_of(name).filter(|one| one.is_under_way());
+            let data = DataId::parse(name);
             list.push(VolumeCopy {
                 name: name.clone(),
                 node: node.hostname().to_owned(),
                 node_id: node.id.clone(),
                 state: kind.to_owned(),
+                protected: protected.iter().any(|volume| volume.contains(&data)),
                 services: services.into_iter().map(str::to_owned).collect(),
                 moving_to: moving
                     .and_then(|one| Some(state.nodes.get(&one.to)?.hostname().to_owned())),

@@ -31,7 +31,7 @@ pub(crate) fn of_service<'a>(
     service: &Service,
     volume: &str,
 ) -> Option<Claim<'a>> {
-    current(state, volume).into_iter().find(|(claim, _)| claim.service == service.name())
+    current(state, volume).into_iter().find(|(claim, _)| claim.service == service.claimant())
 }
 
 /// The nodes of the claims on the task's own volumes; `None` for one that was removed.
@@ -111,6 +111,11 @@ pub(super) fn uses<'a>(state: &'a State, service: &'a Service) -> BTreeMap<Strin
         let begins = task.desired <= TaskState::Running
             && (status.state < TaskState::Ready || status.state == TaskState::Rejected && !ran);
         for name in own_volumes(service, task) {
+            // A run must not tie down a volume of which each replica has its own copy.
+            let origin = service.run_of().filter(|origin| state.service_named(origin).is_some());
+            if origin.is_some_and(|origin| !has_owner(state, origin, &name)) {
+                continue;
+            }
             let has = |node: &Node| node.has_volume(&name) || ran && node.has_unreported_volumes();
             let made = (live || ran) && node.is_some_and(has);
             if !made && !begins {
@@ -196,6 +201,15 @@ impl ClaimEdits {
                     false => is_live(used.task),
                 }
             });
+            // A run claims only a volume that it has made, and never moves a claim.
+            let is_taken = || {
+                current(state, &volume).iter().any(|(claim, at)| {
+                    claim.service == service.claimant() || at.is_some_and(|at| at.id == node.id)
+                })
+            };
+            if service.run_of().is_some() && is_taken() {
+                continue;
+            }
             if !is_due || is_released(service, used.task, node, &volume) {
                 continue;
             }
@@ -209,7 +223,7 @@ impl ClaimEdits {
                     generation = copies.next();
                 }
             }
-            self.claim(state, node, &volume, service.name(), generation);
+            self.claim(state, node, &volume, service.claimant(), generation);
         }
     }
 

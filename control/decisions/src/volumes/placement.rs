@@ -381,7 +381,8 @@ impl<'a> Volumes<'a> {
             None => Home::Stranded(&claim.removed_node),
         };
         let is_alone = owns || service.is_single();
-        if let Some(own) = claims.iter().find(|(c, _)| is_alone && c.service == service.name()) {
+        let claimant = service.claimant();
+        if let Some(own) = claims.iter().find(|(c, _)| is_alone && c.service == claimant) {
             return Some(of_claim(own));
         }
         // These have no claim yet, or tell of a volume that is still to be made.

@@ -4,6 +4,7 @@ mod courses;
 mod deleted;
 mod renamed;
 mod restored;
+mod runs;
 
 use super::*;
 use crate::{

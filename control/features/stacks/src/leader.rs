@@ -1,9 +1,10 @@
-//! Runs the [`Ledger`] on the leader. One task expires leases until the term ends, and sleeps while
-//! there are none.
+//! Runs the [`Ledger`] and the [`Runs`] on the leader. One task expires leases and runs until the term
+//! ends, and sleeps while there are none.
 use crate::{
     error::HistoryError,
     ledger::{Ledger, Now, acquisition},
     revisions,
+    runs::Runs,
 };
 use serde_json::json;
 use shoal_common::boxed;
@@ -25,12 +26,18 @@ use tokio_util::sync::CancellationToken;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) fn create(_term: &NewTerm) -> Arc<dyn ManagerPart> {
-    Arc::new(Leader { ledger: Mutex::default(), called: Notify::new(), start: Instant::now() })
+    Arc::new(Leader {
+        ledger: Mutex::default(),
+        runs: Mutex::default(),
+        called: Notify::new(),
+        start: Instant::now(),
+    })
 }
 
 struct Leader {
     /// Locked until a step's changes are applied.
     ledger: Mutex<Ledger>,
+    runs: Mutex<Runs>,
     called: Notify,
     start: Instant,
 }
@@ -65,14 +72,36 @@ impl Leader {
             }
             let is_idle = ledger.is_idle();
             drop(ledger);
-            if is_idle {
+            // A client creates its run under the lease, so one of the two is never idle.
+            let has_runs = self.expire_runs(manager).await;
+            if is_idle && !has_runs {
                 self.called.notified().await;
             }
             sleep(EXPIRY_INTERVAL).await;
         }
     }
 
+    /// Returns whether there are runs to watch.
+    async fn expire_runs(&self, manager: &Manager) -> bool {
+        let mut runs = self.runs.lock().await;
+        let abandoned = manager.store().read(|state| runs.handle_timeout(state, self.now().uptime));
+        let has_runs = !runs.is_idle();
+        drop(runs);
+        for id in abandoned {
+            if let Err(error) = manager.remove_service(&id).await {
+                tracing::debug!(id, %error, "cannot remove a run");
+            }
+        }
+        has_runs
+    }
+
     async fn handle(&self, manager: &Manager, call: &StackCall) -> Reply {
+        if matches!(call.action, LeaseAction::RenewRun) {
+            let mut runs = self.runs.lock().await;
+            manager.store().read(|state| runs.handle_renewal(state, call, self.now().uptime));
+            self.called.notify_one();
+            return Ok(json!({}).to_string());
+        }
         let mut ledger = self.ledger.lock().await;
         if matches!(call.action, LeaseAction::Acquire(_)) {
             enable_records(manager).await?;
@@ -83,7 +112,7 @@ impl Leader {
             LeaseAction::Acquire(_) => acquisition(state, call).map(|result| json!(result)),
             LeaseAction::Begin { .. } => revisions::list(state, &call.stack)
                 .map(|history| json!(revisions::for_clients(history))),
-            LeaseAction::Renew | LeaseAction::Finish(_) => Ok(json!({})),
+            LeaseAction::Renew | LeaseAction::RenewRun | LeaseAction::Finish(_) => Ok(json!({})),
         });
         Ok(response?.to_string())
     }

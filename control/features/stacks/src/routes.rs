@@ -36,6 +36,7 @@ pub(crate) fn all() -> Vec<FeatureRoute> {
         FeatureRoute::new("POST /shoal/stacks/{stack}/renew", StackDeployers, renew),
         FeatureRoute::new("POST /shoal/stacks/{stack}/begin", StackDeployers, begin),
         FeatureRoute::new("POST /shoal/stacks/{stack}/finish", StackDeployers, finish),
+        FeatureRoute::new("POST /shoal/stacks/{stack}/runs/{job}/renew", StackDeployers, renew_run),
     ]
 }
 
@@ -79,6 +80,11 @@ async fn acquire(ctx: Ctx, Path(stack): Path<String>, Caller(author): Caller) ->
 
 async fn renew(ctx: Ctx, Path(stack): Path<String>, headers: HeaderMap) -> Answer {
     call(&ctx, &stack, &headers, LeaseAction::Renew).await
+}
+
+async fn renew_run(ctx: Ctx, Path((stack, job)): Path<(String, String)>) -> Answer {
+    let call = StackCall { stack, lease: LeaseId(job), action: LeaseAction::RenewRun };
+    Ok(json_response(ctx.swarm.call(ControlCall::Stack(call)).await?))
 }
 
 async fn begin(

@@ -57,6 +57,12 @@ pub struct Beginning {
     pub is_unchanged: bool,
 }
 
+/// The leader removes a job of `compose run` if its client is silent for this time.
+pub const RUN_TIME: Duration = Duration::from_secs(30);
+
+/// The status message of such a job's task while it waits for its client to attach.
+pub const AWAITS_CLIENT: &str = "waiting for its client";
+
 /// A call about one lease. Each may be repeated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StackCall {
@@ -87,4 +93,6 @@ pub enum LeaseAction {
     },
     /// Records the result, if a revision has begun, and releases the lease.
     Finish(Outcome),
+    /// Keeps a job of `compose run` for another [`RUN_TIME`]. The job's name stands for the lease.
+    RenewRun,
 }

@@ -23,6 +23,7 @@ pub fn services_of<'a>(state: &'a State, stack: &str) -> impl Iterator<Item = &'
 pub fn running_content(state: &State, stack: &str) -> RevisionContent {
     let mut content = RevisionContent::default();
     let mut services = Vec::from_iter(services_of(state, stack));
+    services.retain(|service| service.run_of().is_none());
     services.sort_by_key(|service| (service.meta.created, service.name()));
     for service in services {
         for file in service.spec.task_template.iter().flat_map(file_references) {

@@ -113,6 +113,7 @@ pub(crate) fn container_spec(
         // Services have no `ConsoleSize`.
         terminal_size: None,
         open_stdin: spec.open_stdin.unwrap_or(false),
+        stdin_once: is_attended(assigned),
         stop_signal: spec.stop_signal,
         stop_grace: grace.map_or(STOP_GRACE, Duration::from_nanos),
         cap_add: spec.capability_add.unwrap_or_default(),
@@ -140,6 +141,13 @@ pub(crate) fn container_spec(
         id,
         ..ContainerSpec::default()
     })
+}
+
+/// Whether it is a task of `compose run` whose streams belong to one client.
+pub(crate) fn is_attended(assigned: &AssignedTask) -> bool {
+    let container = assigned.task.spec.container_spec.as_ref();
+    assigned.config().traffic.run_of.is_some()
+        && container.is_some_and(|container| container.open_stdin == Some(true))
 }
 
 /// When the task's end leads to another task, by its restart policy.

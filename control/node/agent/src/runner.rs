@@ -11,6 +11,7 @@
 //! The runner is cancelled when the daemon ends. Its container keeps running, and the next daemon's
 //! runner adopts it.
 mod anonymous;
+mod attended;
 mod ending;
 mod handover;
 mod host_paths;
@@ -230,6 +231,7 @@ impl RunnerContext {
                 self.wait_for_volumes(&id, orders).await?;
                 self.note_data(&assigned.task, named).await?;
                 self.seed_volumes(&assigned, orders).await?;
+                self.wait_for_client(&assigned, &id, orders).await?;
                 self.record(task, Some(Start::ThisBoot)).await?;
                 // Clients look into a container that is not healthy yet.
                 let created = self.status_of(task, &id).await;

@@ -224,6 +224,7 @@ impl<'a> Change<'a> {
         let Change { new, index, .. } = self;
         let mut named = Ids::from_iter(index.find(Key::HasPolicy).next());
         named.extend(new.local.keys().flat_map(|task| index.find(Key::Task(task))));
+        named.extend(index.find(Key::IsRun));
         for service in self.services(ids) {
             let limited = service.options.limited.iter().map(|entry| &entry.from);
             let admitted = service.options.allow_from.iter().flatten().chain(limited);
@@ -247,6 +248,7 @@ impl<'a> Change<'a> {
                     // A policy may name it by its group.
                     checks: service.options.checks.clone(),
                     stack: service.options.stack.clone(),
+                    run_of: service.options.run_of.clone(),
                     ..ServiceOptions::default()
                 },
                 tasks: here

@@ -133,6 +133,17 @@ fn it_shares_a_network_only_with_services_that_are_open_to_it() {
     refuses(&state, &joining("shop_agent"), "a service that the token cannot access");
 }
 
+#[test]
+fn a_run_gets_the_network_rights_only_of_a_service_that_is_open_to_it() {
+    let state = state();
+    let run_of = |origin: &str| creation(&labels(json!({ "shoal.run.of": origin })));
+    assert_eq!(verdict(&state, &run_of("shop_migrate")), Ok(()));
+    for foreign in ["blog_web", "shop_eu_web", "migrate"] {
+        refuses(&state, &run_of(foreign), "a full name that begins with shop_");
+    }
+    refuses(&state, &run_of("shop_agent"), "an admin has given service shop_agent more");
+}
+
 fn labelled_on(target: &str, label: &str, value: &str) -> Value {
     let mut more = network(target, &[]);
     merge(&mut more, &labels(json!({ label: value })));

@@ -25,6 +25,8 @@ pub(super) enum Key<'a> {
     Group(GroupId<'a>),
     HasPolicy,
     IsDirect,
+    /// It is a job of `compose run`, which policies admit under another name.
+    IsRun,
 }
 
 impl<'a> Key<'a> {
@@ -92,6 +94,7 @@ pub(super) fn keys(service: &TableService) -> Vec<Key<'_>> {
         keys.extend(options.candidates(&canary.of).map(Key::CanaryOf).chain([Key::IsCanary]));
     }
     keys.extend(options.checks_callers().then_some(Key::HasPolicy));
+    keys.extend(options.run_of.is_some().then_some(Key::IsRun));
     keys.extend((options.transport == Transport::Direct).then_some(Key::IsDirect));
     keys
 }
