@@ -1,5 +1,6 @@
 //! `shoal stack` with files as Compose takes them.
 
+mod compose_commands;
 mod history;
 mod names;
 

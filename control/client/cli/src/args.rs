@@ -7,6 +7,7 @@ mod balancer;
 mod ban;
 mod build;
 mod bundle;
+mod compose;
 mod connection;
 mod container;
 mod container_flags;
@@ -47,6 +48,7 @@ pub(crate) use balancer::*;
 pub(crate) use ban::*;
 pub(crate) use build::*;
 pub(crate) use bundle::*;
+pub(crate) use compose::*;
 pub(crate) use container::*;
 pub(crate) use container_flags::*;
 pub(crate) use context::*;
@@ -91,6 +93,8 @@ pub enum Command {
     /// Manage Swarm stacks
     #[command(subcommand)]
     Stack(StackCommand),
+    /// Run a Compose project on the cluster, with the commands of Docker Compose
+    Compose(Box<Compose>),
     /// Manage networks
     #[command(subcommand)]
     Network(NetworkCommand),

@@ -64,9 +64,16 @@ pub fn parse<P: clap::Parser>() -> P {
             | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => 0,
             ErrorKind::MissingRequiredArgument | ErrorKind::InvalidSubcommand => 1,
             ErrorKind::UnknownArgument if !of_flag(&refusal) => 1,
+            _ if is_for_compose(command()) => 1,
             _ => 125,
         })
     })
+}
+
+/// Compose has one exit code for all invalid arguments.
+fn is_for_compose(command: clap::Command) -> bool {
+    let matches = command.ignore_errors(true).try_get_matches();
+    matches.is_ok_and(|matches| matches.subcommand_name() == Some("compose"))
 }
 
 /// Adds groups and examples if `error` is a help text, so that other runs do not pay for them.

@@ -15,13 +15,34 @@ use std::{
     fmt::Arguments,
     io::{self, ErrorKind, IsTerminal, Write},
     process::exit,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 /// A shell's exit code for a program that SIGPIPE (13) ended.
 const NO_READER: u8 = 128 + 13;
 
+static IS_DIVERTED: AtomicBool = AtomicBool::new(false);
+
+/// While it exists, standard output is kept free for a container's own output.
+pub(crate) struct Diversion;
+
+/// Sends everything that is printed to standard error.
+pub(crate) fn divert() -> Diversion {
+    IS_DIVERTED.store(true, Relaxed);
+    Diversion
+}
+
+impl Drop for Diversion {
+    fn drop(&mut self) {
+        IS_DIVERTED.store(false, Relaxed);
+    }
+}
+
 /// Writes to standard output.
 pub(crate) fn out(text: Arguments<'_>) {
+    if IS_DIVERTED.load(Relaxed) {
+        return err(text);
+    }
     let is_terminal = io::stdout().is_terminal();
     match footer::above(|| write(&mut io::stdout().lock(), is_terminal, text)) {
         Ok(()) => {}

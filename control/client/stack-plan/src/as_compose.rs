@@ -5,7 +5,10 @@ mod placement;
 
 use crate::{Cluster, Messages, PlanError, Spec as _};
 use shoal_labels::MAY_FINISH;
-use shoal_model::{Mode, docker::ServiceSpec};
+use shoal_model::{
+    Mode,
+    docker::{ServiceSpec, TaskSpecRestartPolicyConditionEnum as Condition},
+};
 use shoal_stackfile::{Intent, Restart, TypedStack, dotenv};
 use std::collections::BTreeSet;
 
@@ -39,9 +42,14 @@ pub(crate) fn apply(
         if !member.may_finish() {
             continue;
         }
+        // The user asks for such a step once, as with `compose run`.
+        if member.intent.is_in_profile && member.intent.restart == Restart::No {
+            let template = member.spec.task_template.get_or_insert_default();
+            template.restart_policy.get_or_insert_default().condition = Some(Condition::NONE);
+        }
         if cluster.nodes.is_some() {
             member.spec.set_label(MAY_FINISH, "true");
-        } else if member.intent.restart == Restart::No {
+        } else if member.intent.restart == Restart::No && !member.intent.is_in_profile {
             messages.warnings.push(format!(
                 "{} is restarted in spite of `restart: \"no\"`: upgrade the managers, or \
                  set `deploy.restart_policy.condition: on-failure`",

@@ -50,7 +50,9 @@ pub(crate) fn warnings(services: &[ServicePlan], cluster: &Cluster) -> Vec<Strin
     for service in services.iter().filter(|service| service.action == Action::Update) {
         let name = service.spec.name();
         let Some(present) = cluster.spec_of(name) else { continue };
-        let present = reader.settings(present);
+        // A stop is no setting. A label that cannot be read counts as one.
+        let resumed = crate::stopping::resumed(present);
+        let present = reader.settings(resumed.as_ref().unwrap_or(present));
         let wanted = reader.settings(&service.spec);
         let bases = Vec::from_iter(
             deployed.get(name).into_iter().flatten().map(|spec| reader.settings(spec)),

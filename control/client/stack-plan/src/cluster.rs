@@ -56,6 +56,8 @@ pub struct LiveTask {
     pub id: String,
     /// The id of its service.
     pub service_id: String,
+    /// The id of its node. Empty if it has none.
+    pub node_id: String,
     /// Such as `shop_web.1@node2`.
     pub name: String,
     /// The state that it has reached.

@@ -13,6 +13,11 @@ pub enum PlanError {
     ModeChange { service: String },
     #[error("{service}: sharing the network of {owner} needs Shoal 0.5 on all managers")]
     SharedNetwork { service: String, owner: String },
+    #[error(
+        "{service}: a run would not get the service's data, because {mount} is a template. Use \
+         `shoal compose exec`"
+    )]
+    TemplatedMount { service: String, mount: String },
     #[error("{service}: {cause}")]
     Label { service: String, cause: String },
     #[error(

@@ -87,7 +87,8 @@ fn is_pinned(spec: &ServiceSpec, name: &ImageName) -> bool {
 impl Request {
     /// The images whose digests the plan needs. It needs the cluster's services.
     pub fn images_to_look_up(&self, cluster: &Cluster) -> BTreeSet<&str> {
-        let specs = self.stack.services.values().map(|service| &service.spec);
+        let deployed = self.stack.services.iter().filter(|(key, _)| self.deploys(key));
+        let specs = deployed.map(|(_, service)| &service.spec);
         let open = specs.filter(|spec| {
             self.resolve_for(spec) != Resolve::Never && self.image_donor(spec, cluster).is_none()
         });
@@ -95,7 +96,13 @@ impl Request {
     }
 
     fn resolve_for(&self, spec: &ServiceSpec) -> Resolve {
-        if self.made_images.contains(spec.image()) { Resolve::Never } else { self.resolve }
+        if self.made_images.contains(spec.image()) {
+            Resolve::Never
+        } else if self.refreshed_images.contains(spec.image()) {
+            Resolve::Always
+        } else {
+            self.resolve
+        }
     }
 
     /// The present specification, if the service keeps its image without a lookup.

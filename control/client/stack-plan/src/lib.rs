@@ -15,6 +15,7 @@
 //! | `versions`, `networks`, `bridges` | which secrets, configs and networks change? |
 //! | `data` | what does `shoal_bind_mounts` decide about the mounts? |
 //! | `revisions`, `by_hand` | what is recorded or restored, and what was changed since? |
+//! | `one_off`, `stopping` | what do `compose run`, `stop` and `start` make of a service? |
 //! | `takeover` | what does the stack adopt from a Compose project? |
 #![forbid(unsafe_code)]
 
@@ -28,12 +29,14 @@ mod images;
 mod jobs;
 mod labels;
 mod networks;
+mod one_off;
 mod plan;
 pub mod reference;
 mod request;
 mod revisions;
 mod routes;
 mod spec;
+mod stopping;
 pub mod takeover;
 #[cfg(test)]
 mod tests;
@@ -43,7 +46,9 @@ pub use bridges::{COMPOSE_PROJECT, LocalNetwork, NetworkUser};
 pub use cluster::{Cluster, LiveService, LiveTask, StoredFile};
 pub use error::PlanError;
 pub use images::{Lookup, Pinned, Resolve, pin};
+pub use one_off::OneOff;
 pub use plan::{Action, Messages, Plan, ServicePlan, Step, plan};
 pub use request::{Request, Rollback};
 pub use spec::Spec;
+pub use stopping::stopped;
 pub use versions::{Comparison, FileIds};

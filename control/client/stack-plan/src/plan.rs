@@ -4,7 +4,8 @@ mod settling;
 
 use crate::{
     Cluster, LocalNetwork, PlanError, Request, Spec as _, StoredFile, as_compose, bridges, data,
-    images, jobs, labels, networks, reference::made_name, routes, takeover::Takeover, versions,
+    images, jobs, labels, networks, reference::made_name, revisions::Untouched, routes, stopping,
+    takeover::Takeover, versions,
 };
 use shoal_bind_mounts::{Fate, Orphan, Project};
 use shoal_labels::ANONYMOUS_OF;
@@ -31,6 +32,7 @@ pub struct Plan {
     /// What the user is told.
     pub messages: Messages,
     pub(crate) networks: Vec<NetworkCreateRequest>,
+    pub(crate) untouched: Untouched,
 }
 
 /// Lines for the user.
@@ -134,8 +136,9 @@ pub fn plan(
     plan.data = shoal_bind_mounts::plan(&described, &cluster.survey, project)?;
     plan.make_way(request, cluster)?;
     plan.add_orphans(request, cluster, &described.orphans);
+    plan.untouched = Untouched::of(request, cluster);
     for key in stack.order {
-        if let Some(service) = stack.services.remove(&key) {
+        if let Some(service) = stack.services.remove(&key).filter(|_| request.deploys(&key)) {
             plan.add_service(request, cluster, key, service)?;
         }
     }
@@ -228,13 +231,17 @@ impl Plan {
         key: String,
         service: TypedService,
     ) -> Result<(), PlanError> {
-        let TypedService { mut spec, needs, has_to_end, .. } = service;
+        let TypedService { mut spec, mut needs, has_to_end, .. } = service;
+        needs.retain(|need| request.deploys(&need.service));
+        let live = cluster.services.get(spec.name());
         let present = cluster.spec_of(spec.name());
         if let Some(change) = self.data.services.get(spec.name()) {
             change.apply(&mut spec);
         }
         let image_id = request.rollback.as_ref().and_then(|target| target.image_ids.get(&key));
-        if request.rollback.is_none() {
+        if let Some(present) = present.filter(|_| request.keeps(&key)) {
+            spec = stopping::resumed(present)?;
+        } else if request.rollback.is_none() {
             images::choose(request, cluster, &mut spec, &mut self.messages);
         } else if let Some((id, present)) = image_id.zip(present)
             && present.image() == made_name(&request.stack.name, &key, id)
@@ -242,7 +249,8 @@ impl Plan {
             // An earlier rollback has named this image.
             images::rename(&mut spec, present.image());
         }
-        self.services.push(ServicePlan {
+        let run = request.run_of(&key);
+        let service = ServicePlan {
             remarks: labels::of_service(&spec, present)?,
             action: if present.is_some() { Action::Update } else { Action::Create },
             fields: Vec::new(),
@@ -252,6 +260,10 @@ impl Plan {
             spec,
             needs,
             has_to_end,
+        };
+        self.services.push(match run {
+            Some(run) => run.job(service, live)?,
+            None => service,
         });
         Ok(())
     }

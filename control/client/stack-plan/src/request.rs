@@ -1,5 +1,5 @@
 //! What the user asks for.
-use crate::{Resolve, takeover::Takeover};
+use crate::{OneOff, Resolve, takeover::Takeover};
 use shoal_bind_mounts::Consents;
 use shoal_files::FileIdentity;
 use shoal_model::{Timestamp, stacks::RevisionNumber};
@@ -29,6 +29,31 @@ pub struct Request {
     pub command: String,
     /// Set if `stack` comes from a revision.
     pub rollback: Option<Rollback>,
+    /// The keys of the services to deploy, if not all. The others still count for placement and data.
+    pub only: Option<BTreeSet<String>>,
+    /// Whether existing services keep their settings, and are only started.
+    pub keeps_existing: bool,
+    /// The keys of the services whose tasks are replaced even without a change.
+    pub recreated: BTreeSet<String>,
+    /// The images whose tags are looked up whatever `resolve` says.
+    pub refreshed_images: BTreeSet<String>,
+    /// A command to run in place of one of the services.
+    pub run: Option<OneOff>,
+}
+
+impl Request {
+    pub(crate) fn deploys(&self, key: &str) -> bool {
+        self.only.as_ref().is_none_or(|only| only.contains(key))
+    }
+
+    pub(crate) fn run_of(&self, key: &str) -> Option<&OneOff> {
+        self.run.as_ref().filter(|run| run.key == key)
+    }
+
+    /// Whether the service keeps its present settings, if it exists.
+    pub(crate) fn keeps(&self, key: &str) -> bool {
+        self.keeps_existing && self.run_of(key).is_none()
+    }
 }
 
 /// The revision that a rollback returns to.

@@ -35,7 +35,7 @@ pub(super) fn file(base: &mut Value, later: yaml::Document) {
 }
 
 /// Merges a later definition of a service, a network or the like into `base`.
-pub(super) fn definition(base: &mut Value, later: Value) {
+pub fn definition(base: &mut Value, later: Value) {
     by_key(base, later, &field);
 }
 

@@ -28,6 +28,13 @@ pub(super) fn needs(service: &Value) -> Result<Vec<Need>, String> {
     }
 }
 
+/// The `profiles` of each service that has some. [`select`] reports invalid ones.
+pub fn profiles(file: &Value) -> BTreeMap<String, Vec<String>> {
+    let services = file["services"].as_object().into_iter().flatten();
+    let own = services.filter_map(|(name, it)| Some((name.clone(), texts(&it["profiles"]).ok()?)));
+    own.filter(|(_, profiles)| !profiles.is_empty()).collect()
+}
+
 /// Removes the services that are in none of `profiles`, unless others require them. Returns their
 /// names. The rest lose their key `profiles`.
 pub fn select(file: &mut Value, profiles: &[String]) -> Result<Vec<String>, StackError> {

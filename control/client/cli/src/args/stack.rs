@@ -152,6 +152,14 @@ pub struct StackRollout {
     /// Send registry authentication details to Swarm agents
     #[arg(long)]
     pub with_registry_auth: bool,
+    /// What may happen to the data.
+    #[command(flatten)]
+    pub data: DataConsents,
+}
+
+/// The flags that let a deployment continue although it puts data at risk.
+#[derive(Args, Clone, Debug, Default)]
+pub struct DataConsents {
     /// Leave this volume or path behind, and give its mounts other storage
     #[arg(long, value_name = "DATA")]
     pub leave_data: Vec<String>,

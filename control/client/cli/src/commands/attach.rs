@@ -60,6 +60,12 @@ impl Attachment {
         Ok(Attachment { stream: client.hijack_empty(&path).await?, session, object })
     }
 
+    /// Without input, the container's input ends at once.
+    pub(crate) fn with_input(mut self, input: bool) -> Attachment {
+        self.session.input &= input;
+        self
+    }
+
     /// Copies until the container or the user ends it.
     pub(crate) async fn run(self, client: &Client) -> CliResult<SessionEnd> {
         let Attachment { stream, session, object } = self;

@@ -22,7 +22,8 @@ use futures_util::stream::unfold;
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Method, Response, body::Incoming};
 use pipe::{Chunk, QUEUE, Reader, Writer};
-use place::{Argument, Existing, place};
+pub(super) use place::Argument;
+use place::{Existing, place};
 use serde_json::Value;
 use shoal_common::spawn_blocking;
 use std::{

@@ -52,7 +52,7 @@ pub(super) async fn run(
         while let Some((origin, bytes)) = payloads.next().await? {
             let time = bytes.iter().position(|byte| *byte == b' ').filter(|_| lines.timestamps);
             let (time, text) = bytes.split_at(time.map_or(0, |end| end + 1));
-            put(origin, &[time, prefix.as_bytes(), text].concat())?;
+            put(format.stream(origin), &[time, prefix.as_bytes(), text].concat())?;
         }
     }
     Ok(())

@@ -138,6 +138,7 @@ pub(crate) async fn run(
         Command::Node(command) => node::run(client, command).await?,
         Command::Service(command) => service::run(client, *command).await?,
         Command::Stack(command) => stack::run(client, command).await?,
+        Command::Compose(args) => return Box::pin(stack::compose::run(client, *args)).await,
         Command::Network(command) => network::run(client, command).await?,
         Command::Volume(command) => volume::run(client, command).await?,
         Command::Secret(command) => {

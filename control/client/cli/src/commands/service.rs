@@ -73,7 +73,8 @@ pub(crate) async fn run(client: &Client, command: ServiceCommand) -> CliResult<(
             no_trunc,
             raw,
         } => {
-            let format = LineFormat { no_resolve, no_task_ids, no_trunc, raw };
+            let format =
+                LineFormat { no_resolve, no_task_ids, no_trunc, raw, merges_streams: false };
             match ended {
                 true => super::ended_logs::run(client, &reference, &lines, format).await,
                 false => logs(client, &reference, &lines, format).await,
@@ -129,7 +130,7 @@ fn registry_login(client: &Client, wanted: bool, image: &str) -> CliResult<Optio
 
 /// Reads a service, edits its specification and sends it back. With `resolve`, its image is pinned.
 /// Returns the service's id.
-async fn change(
+pub(super) async fn change(
     client: &Client,
     name: &str,
     query: &str,

@@ -22,6 +22,15 @@ pub(super) struct LineFormat {
     pub(super) no_task_ids: bool,
     pub(super) no_trunc: bool,
     pub(super) raw: bool,
+    /// Whether the tasks' errors go to standard output too, as in Compose.
+    pub(super) merges_streams: bool,
+}
+
+impl LineFormat {
+    /// The stream for a task's line.
+    pub(super) fn stream(self, origin: Origin) -> Origin {
+        if self.merges_streams && origin == Origin::Err { Origin::Out } else { origin }
+    }
 }
 
 pub(super) async fn logs(

@@ -3,6 +3,7 @@
 mod binds;
 mod bridges;
 mod cluster_check;
+pub(super) mod compose;
 mod deploy;
 mod deployment;
 pub(super) mod facts;
@@ -26,7 +27,7 @@ pub(super) use output::Output;
 pub(super) use reading::{Project, secret_content};
 pub(super) use submission::{Logins, Submission};
 
-use super::{each, query, service, task};
+use super::{each, query, service, service_logs::LineFormat, task};
 use crate::{
     args::StackCommand,
     client::Client,
@@ -64,7 +65,8 @@ pub(crate) async fn run(client: &Client, command: StackCommand) -> CliResult<()>
         }
         StackCommand::Deploy(args) => deploy::run(client, args).await,
         StackCommand::Logs { stack, services, lines, until } => {
-            logs::run(client, &stack, &services, lines, until.as_deref()).await
+            logs::run(client, &stack, &services, lines, until.as_deref(), LineFormat::default())
+                .await
         }
         StackCommand::History { stack, revisions, format } => {
             history::run(client, &stack, &revisions, format.as_deref()).await
@@ -91,6 +93,11 @@ pub(crate) async fn run(client: &Client, command: StackCommand) -> CliResult<()>
             service::show_list(client, &services, &listing)
         }
     }
+}
+
+/// The pause before the next poll. It grows with the wait, so that a quick start is seen quickly.
+fn poll_delay(waited: Duration) -> Duration {
+    (waited / 10).clamp(Duration::from_millis(15), POLL_INTERVAL)
 }
 
 /// The label of a stack's objects, with its value.

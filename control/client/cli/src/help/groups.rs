@@ -14,8 +14,8 @@ pub const GROUPS: &[Group] = &[
     Group {
         heading: "Common Commands",
         commands: &[
-            "init", "join", "status", "stack", "service", "node", "run", "exec", "ps", "logs",
-            "build",
+            "init", "join", "status", "compose", "stack", "service", "node", "run", "exec", "ps",
+            "logs", "build",
         ],
     },
     Group {

@@ -27,7 +27,9 @@ impl Plan {
             let live = cluster.services.get(&name);
             if let Some(preview) = previews.get(&name) {
                 service.take_preview(preview, live);
-                naming.extend(service.settle_image(request, preview, live));
+                if live.is_none() || !request.keeps(&service.key) {
+                    naming.extend(service.settle_image(request, preview, live));
+                }
             }
             if let Some(live) = live {
                 let mut restarting = service.needs.iter().filter(|need| need.restarts);
@@ -39,6 +41,10 @@ impl Plan {
                     && !live.spec.is_scheduled()
                 {
                     service.change(format!("restart after {}", need.service));
+                    service.replace_tasks(live);
+                }
+                if request.recreated.contains(&service.key) && !live.spec.is_scheduled() {
+                    service.change("recreation".to_owned());
                     service.replace_tasks(live);
                 }
                 self.messages.notes.extend(service.run_again(request, live));

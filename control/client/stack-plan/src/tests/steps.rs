@@ -1,4 +1,6 @@
 //! The steps and messages for one change at a time.
+mod compose;
+
 use crate::*;
 use serde_json::json;
 use shoal_bind_mounts::{Packed, Project};

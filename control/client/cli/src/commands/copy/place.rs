@@ -6,14 +6,14 @@ use crate::{
 
 /// Where the copied files are, and where they go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Argument<'a> {
+pub(crate) enum Argument<'a> {
     Local(&'a str),
     Container(&'a str, &'a str),
 }
 
 impl Argument<'_> {
     /// `CONTAINER:PATH`, or a path here. One with a colon begins with a slash or a dot.
-    pub(super) fn parse(text: &str) -> Argument<'_> {
+    pub(crate) fn parse(text: &str) -> Argument<'_> {
         match text.split_once(':') {
             Some((container, path)) if !text.starts_with(['/', '.']) && !container.is_empty() => {
                 Argument::Container(container, path)

@@ -1,6 +1,12 @@
 //! `stack deploy`: turns the project's files into a request for the planner.
 
-use super::{Output, Project, deployment::Deployment, facts, images, label, takeover};
+use super::{
+    Output, Project,
+    deployment::Deployment,
+    facts,
+    images::{self, MissingImages},
+    label, takeover,
+};
 use crate::{
     args::{ResolveImage, StackDeploy},
     client::Client,
@@ -8,34 +14,67 @@ use crate::{
 };
 use shoal_files::FileIdentity;
 use shoal_model::{docker::Platform, stacks::Origin};
-use shoal_stack_plan::{Request, Resolve, Spec as _};
+use shoal_stack_plan::{OneOff, Request, Resolve, Spec as _};
 use shoal_stackfile::TypedStack;
-use std::{env, fs};
+use std::{collections::BTreeSet, env, fs};
 
-pub(super) async fn run(client: &Client, mut args: StackDeploy) -> CliResult<()> {
-    // Only a client that waits can return to the project.
-    args.rollout.detach &= args.take_over.is_none();
+/// What `compose up` and `compose run` ask beyond the flags of `stack deploy`. [`Request`] explains
+/// the fields of the same names.
+#[derive(Default)]
+pub(super) struct Choices {
+    pub(super) only: Option<BTreeSet<String>>,
+    pub(super) keeps_existing: bool,
+    pub(super) recreated: BTreeSet<String>,
+    pub(super) run: Option<OneOff>,
+    /// Set if images are chosen as Compose does.
+    pub(super) missing_images: Option<MissingImages>,
+    /// See [`Deployment::awaits_start`].
+    pub(super) awaits_start: bool,
+}
+
+impl Choices {
+    pub(super) fn deploys(&self, service: &str) -> bool {
+        self.only.as_ref().is_none_or(|only| only.contains(service))
+    }
+}
+
+pub(super) async fn run(client: &Client, args: StackDeploy) -> CliResult<()> {
     label(&args.stack)?;
     let output = Output::new(args.rollout.quiet);
     let project = Project::read(&args.files, Some(&args.stack), &output)?;
+    of_project(client, args, project, Choices::default(), output).await
+}
+
+pub(super) async fn of_project(
+    client: &Client,
+    mut args: StackDeploy,
+    project: Project,
+    choices: Choices,
+    output: Output,
+) -> CliResult<()> {
+    // Only a client that waits can return to the project.
+    args.rollout.detach &= args.take_over.is_none();
     // Without images to make, a mistake in the files is reported before the daemon is asked.
     let has_images = args.build || args.send.is_some() || !project.with_build().is_empty();
     let early = (!has_images).then(|| project.typed(&args.stack)).transpose()?;
     let mut deployment = Deployment::open(client, &args.stack, &args.rollout, output).await?;
-    let result = deploy(&mut deployment, &args, project, early).await;
+    deployment.awaits_start = choices.awaits_start;
+    deployment.is_for_run = choices.run.is_some();
+    let result = Box::pin(deploy(&mut deployment, &args, choices, project, early)).await;
     deployment.close(result).await
 }
 
 async fn deploy(
     deployment: &mut Deployment<'_>,
     args: &StackDeploy,
+    choices: Choices,
     mut project: Project,
     early: Option<TypedStack>,
 ) -> CliResult<()> {
     let Deployment { client, output, .. } = &*deployment;
     let images = match early {
         Some(_) => images::Images::new(),
-        None => images::provide(client, args, &mut project, output).await?,
+        None => images::provide(client, args, &choices, &mut project, output).await?,
     };
     let mut stack = early.map_or_else(|| project.typed(&args.stack), Ok)?;
     for (key, image) in images.iter().filter(|(_, image)| !image.architecture.is_empty()) {
@@ -60,9 +99,16 @@ async fn deploy(
             ResolveImage::Never => Resolve::Never,
         },
         made_images: images.into_values().map(|image| image.name).collect(),
+        only: choices.only,
+        keeps_existing: choices.keeps_existing,
+        recreated: choices.recreated,
+        run: choices.run,
         ..Request::default()
     });
     let cluster = facts::objects(deployment).await?;
+    if choices.missing_images.is_some() && request.resolve == Resolve::Changed {
+        request.refreshed_images = images::refreshed(client, &project, &request, &cluster).await?;
+    }
     if let Some(name) = args.take_over.clone() {
         takeover::prepare(deployment, name, &project, &mut request, &cluster).await?;
     }

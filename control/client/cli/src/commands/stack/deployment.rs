@@ -7,11 +7,11 @@ use super::{
     bridges, cluster_check, facts, history,
     lease::Lease,
     output::{DataRow, merged},
-    steps,
+    rollout, steps,
     submission::Logins,
 };
 use crate::{
-    args::StackRollout,
+    args::{DataConsents, StackRollout},
     client::Client,
     commands::published,
     error::{CliError, CliResult},
@@ -19,7 +19,7 @@ use crate::{
 use shoal_bind_mounts::Consents;
 use shoal_model::stacks::{Beginning, History, Origin, Outcome};
 use shoal_policy::Cuts;
-use shoal_stack_plan::{Action, Cluster, Plan, Request};
+use shoal_stack_plan::{Action, Cluster, FileIds, Plan, Request};
 use std::env;
 
 /// One run of `stack deploy` or `stack rollback`. Always [close](Self::close) it.
@@ -30,6 +30,10 @@ pub(super) struct Deployment<'a> {
     pub(super) client: Client,
     pub(super) output: Output,
     pub(super) history: History,
+    /// Whether a detached rollout still waits until the tasks have started, as `compose up -d` does.
+    pub(super) awaits_start: bool,
+    /// Whether it only prepares `compose run`, which prints no summary and no unchanged services.
+    pub(super) is_for_run: bool,
     /// `None` in a dry run.
     lease: Option<Lease>,
     /// For the summary.
@@ -59,17 +63,27 @@ impl<'a> Deployment<'a> {
             None => history::list(client, stack).await?.unwrap_or_default(),
         };
         let client = lease.as_ref().map_or(client, Lease::client).clone();
-        Ok(Deployment { stack, flags, client, output, history, lease, data: Vec::new() })
+        Ok(Deployment {
+            stack,
+            flags,
+            client,
+            output,
+            history,
+            awaits_start: false,
+            is_for_run: false,
+            lease,
+            data: Vec::new(),
+        })
     }
 
     /// Adds what the shared flags ask for.
     pub(super) fn with_flags(&self, request: Request) -> Request {
-        let StackRollout { prune, leave_data, share_data, keep_files, delete_files, .. } =
-            self.flags.clone();
+        let DataConsents { leave_data, share_data, keep_files, delete_files } =
+            self.flags.data.clone();
         let consents = Consents { leave_data, share_data, keep_files, delete_files };
         let words = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
         Request {
-            prune,
+            prune: self.flags.prune,
             consents,
             command: format!("shoal {}", shell_words::join(words)),
             ..request
@@ -83,7 +97,10 @@ impl<'a> Deployment<'a> {
         mut cluster: Cluster,
     ) -> CliResult<Prepared> {
         let client = &self.client;
-        let logins = Logins::read(client, &request.stack, self.flags.with_registry_auth)?;
+        let mut logins = Logins::read(client, &request.stack, self.flags.with_registry_auth)?;
+        if let Some(run) = &request.run {
+            logins.share(&format!("{}_{}", self.stack, run.key), &run.name);
+        }
         published::check_daemon_for_stack(client, &request.stack).await?;
         facts::complete(self, &request, &logins, &mut cluster).await?;
         cluster.local_networks = bridges::find(client, &request).await?;
@@ -149,9 +166,24 @@ impl<'a> Deployment<'a> {
             restores: request.rollback.as_ref().map(|target| target.number),
             is_unchanged: plan.is_unchanged(cluster),
         };
-        lease.begin(&beginning).await?;
+        if plan.needs_revision(request) {
+            lease.begin(&beginning).await?;
+        }
         self.history = lease.history().clone();
         self.execute(prepared).await
+    }
+
+    /// Sends the services of a plan that has neither steps nor files, and records no revision.
+    pub(super) async fn roll_out(&self, plan: Plan, cluster: Cluster) -> CliResult<()> {
+        let ids = FileIds::of(&cluster.files);
+        let prepared = Prepared {
+            request: Request::default(),
+            cluster,
+            plan,
+            logins: Logins::default(),
+            files: LocalFiles::default(),
+        };
+        rollout::run(self, &prepared, &ids).await
     }
 
     async fn execute(&self, prepared: &Prepared) -> CliResult<()> {
@@ -178,7 +210,7 @@ impl<'a> Deployment<'a> {
             Ok(()) => Outcome::Succeeded,
         };
         let result = result.and(lease.finish(outcome).await);
-        if result.is_ok() {
+        if result.is_ok() && !self.is_for_run {
             self.output.summary(&self.client, self.stack, &self.data).await;
         }
         self.output.finish();

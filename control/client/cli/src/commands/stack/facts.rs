@@ -16,6 +16,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_bind_mounts::Survey;
+use shoal_labels::RUN_OF;
 use shoal_model::{DependencyKind, NodeAbilities, Timestamp, docker, gojson, stacks::Revision};
 use shoal_stack_plan::{
     Cluster, Comparison, LiveService, LiveTask, Request, Spec as _, StoredFile,
@@ -41,9 +42,13 @@ pub(super) async fn objects(deployment: &Deployment<'_>) -> CliResult<Cluster> {
     let (services, tasks, revisions, others) =
         try_join!(services(client, stack), tasks(client, stack), revisions(deployment), others)?;
     let mut cluster = Cluster { services, revisions, ..others };
+    // The jobs of `compose run` are no part of the stack, and no deployment waits for them.
+    let runs = cluster.services.extract_if(.., |_, live| live.spec.label(RUN_OF).is_some());
+    let runs = Vec::from_iter(runs.map(|(_, live)| live.id));
+    let mut tasks = tasks;
+    tasks.retain(|task| runs.iter().all(|id| id != at(task, "/ServiceID")));
     // Only a dry run names tasks.
     let mut names = Names::default();
-    let mut tasks = tasks;
     if deployment.flags.dry_run {
         names = Names::load(client).await?;
         tasks = names.sorted(tasks);
@@ -54,6 +59,7 @@ pub(super) async fn objects(deployment: &Deployment<'_>) -> CliResult<Cluster> {
         let live = LiveTask {
             id: at(task, "/ID").to_owned(),
             service_id: at(task, "/ServiceID").to_owned(),
+            node_id: at(task, "/NodeID").to_owned(),
             name: format!("{}@{}", names.task(task), names.node(task)),
             state: at(task, "/Status/State").to_owned(),
             is_wanted: !["shutdown", "remove"].contains(&at(task, "/DesiredState")),
@@ -137,7 +143,7 @@ pub(crate) async fn service(client: &Client, name: &str) -> CliResult<Option<Liv
     }
 }
 
-fn live_service(service: &Value) -> CliResult<LiveService> {
+pub(super) fn live_service(service: &Value) -> CliResult<LiveService> {
     Ok(LiveService {
         id: at(service, "/ID").to_owned(),
         version: version(service),

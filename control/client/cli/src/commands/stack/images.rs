@@ -3,12 +3,15 @@
 //! Each is named `STACK_SERVICE:ID`, with the beginning of its id. So an image that has not changed
 //! replaces no task, and a rollback names the former one.
 
-use super::{Output, Project, facts};
+mod as_compose;
+
+pub(super) use as_compose::{MissingImages, refreshed};
+
+use super::{Output, Project, deploy::Choices, facts};
 use crate::{
     args::StackDeploy,
     client::Client,
     commands::{
-        archive::with_tag,
         build,
         messages::Shown,
         send::{self, Placed},
@@ -17,11 +20,11 @@ use crate::{
     reference::{ImageName, made_name, made_repository},
     text::{at, escape},
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use shoal_common::SHORT_ID;
 use shoal_stack_plan::{LiveService, Spec as _};
 use shoal_stackfile::{Build, BuildContext};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The services' images, by their short names.
 pub(super) type Images = BTreeMap<String, Placed>;
@@ -29,6 +32,7 @@ pub(super) type Images = BTreeMap<String, Placed>;
 struct Maker<'a> {
     client: &'a Client,
     args: &'a StackDeploy,
+    choices: &'a Choices,
     project: &'a Project,
     /// The stack's services in the cluster, by their full names.
     present: BTreeMap<String, LiveService>,
@@ -39,15 +43,25 @@ struct Maker<'a> {
 pub(super) async fn provide(
     client: &Client,
     args: &StackDeploy,
+    choices: &Choices,
     project: &mut Project,
     output: &Output,
 ) -> CliResult<Images> {
     let present = facts::services(client, &args.stack).await?;
-    let maker = Maker { client, args, project, present, output };
-    let mut images = match &args.send {
-        _ if args.build => maker.build().await?,
-        Some(services) => maker.send(services).await?,
-        None => Images::new(),
+    if choices.missing_images.is_some() {
+        for (service, _) in project.with_build().into_iter().filter(|(_, image)| image.is_none()) {
+            let tag = project.local_image(&service);
+            project.edit(&service, json!({ "build": { "tags": [tag] } }));
+        }
+    }
+    let maker = Maker { client, args, choices, project, present, output };
+    let mut images = match (&args.send, choices.missing_images) {
+        (Some(services), _) => maker.send(services).await?,
+        (None, Some(missing)) => maker.as_compose(missing).await?,
+        (None, None) if args.build => {
+            maker.build(&project.with_build().into_keys().collect()).await?
+        }
+        (None, None) => Images::new(),
     };
     let mut copied =
         Vec::from_iter(images.values().map(|image| &image.name).filter(|_| !args.rollout.dry_run));
@@ -66,9 +80,14 @@ pub(super) async fn provide(
         }
     }
     for (service, _) in project.with_build().into_iter().filter(|(_, image)| image.is_none()) {
-        if !images.contains_key(&service)
-            && let Some(kept) = maker.without_build(&service).await?
-        {
+        if images.contains_key(&service) {
+            continue;
+        }
+        if !choices.deploys(&service) {
+            // The planner needs some name, and sends it nowhere.
+            let unused = Placed { name: maker.name(&service, "new"), architecture: String::new() };
+            images.insert(service, unused);
+        } else if let Some(kept) = maker.without_build(&service).await? {
             images.insert(service, kept);
         }
     }
@@ -102,9 +121,8 @@ impl Maker<'_> {
     }
 
     /// In the order of `depends_on`, since one image may be the base of another.
-    async fn build(&self) -> CliResult<Images> {
-        let (built, order) = (self.project.with_build(), self.project.order()?);
-        let services = order.into_iter().filter(|service| built.contains_key(service));
+    async fn build(&self, wanted: &BTreeSet<String>) -> CliResult<Images> {
+        let services = self.project.order()?.into_iter().filter(|service| wanted.contains(service));
         let mut ordered = Vec::new();
         for service in services {
             self.add_after_contexts(service, &mut Vec::new(), &mut ordered)?;
@@ -187,7 +205,8 @@ impl Maker<'_> {
     async fn send(&self, named: &[String]) -> CliResult<Images> {
         let all = self.project.order()?;
         let services = if named.is_empty() {
-            self.project.with_build().into_keys().collect()
+            let built = self.project.with_build().into_keys();
+            built.filter(|service| self.choices.deploys(service)).collect()
         } else {
             named.to_vec()
         };
@@ -201,8 +220,7 @@ impl Maker<'_> {
         }
         let mut images = Images::new();
         for service in services {
-            let local =
-                self.project.image(&service).unwrap_or_else(|| self.composes_name(&service));
+            let local = self.project.local_image(&service);
             let sent = match self.args.rollout.dry_run {
                 true => self.pretend("send", &service),
                 false => {
@@ -215,10 +233,6 @@ impl Maker<'_> {
         Ok(images)
     }
 
-    fn composes_name(&self, service: &str) -> String {
-        with_tag(&format!("{}-{service}", self.project.name()).to_lowercase())
-    }
-
     /// For a service that has only `build`. `None`: it runs the image that Compose has built.
     async fn without_build(&self, service: &str) -> CliResult<Option<Placed>> {
         if let Some(running) = self.running(service) {
@@ -229,7 +243,7 @@ impl Maker<'_> {
             return Ok(Some(running));
         }
         let exists = self.present.contains_key(&format!("{}_{service}", self.args.stack));
-        let path = format!("/shoal/image-fetches/{}", escape(&self.composes_name(service)));
+        let path = format!("/shoal/image-fetches/{}", escape(&self.project.local_image(service)));
         if exists || self.args.rollout.dry_run || self.args.take_over.is_some() {
             return Ok(None);
         }

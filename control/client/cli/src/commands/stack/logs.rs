@@ -35,6 +35,7 @@ pub(super) async fn run(
     only: &[String],
     lines: LogLines,
     until: Option<&str>,
+    format: LineFormat,
 ) -> CliResult<()> {
     let services = services(client, stack, only).await?;
     // The past ends, and following begins, at one moment of the cluster's clock.
@@ -57,9 +58,9 @@ pub(super) async fn run(
     let mut print = async |Line { origin, text, .. }: Line| {
         let without_time = text.splitn(2, |byte| *byte == b' ').last().unwrap_or_default();
         let given = if lines.timestamps { &text[..] } else { without_time };
-        let mut shown = line(&mut sources, &lines, LineFormat::default(), 1, given).await?;
+        let mut shown = line(&mut sources, &lines, format, 1, given).await?;
         shown.extend((!shown.ends_with(b"\n")).then_some(b'\n'));
-        put(origin, &shown)
+        put(format.stream(origin), &shown)
     };
 
     let past = LogLines { follow: false, timestamps: true, ..lines.clone() };

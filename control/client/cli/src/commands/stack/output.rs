@@ -55,6 +55,13 @@ impl Output {
         })))
     }
 
+    /// Prints lines as for a pipe, even to a terminal.
+    pub(crate) fn plain() -> Output {
+        let output = Output::new(false);
+        output.0.lock().mode = Mode::Log;
+        output
+    }
+
     /// Prints a change, or a line of a dry run, to standard output.
     pub(crate) fn step(&self, text: impl Display) {
         println!("{text}");
@@ -104,6 +111,11 @@ impl Output {
     /// Keeps the warning `SUBJECT: TEXT` for the end. Warnings with the same text share a line.
     pub(crate) fn warn_about(&self, subject: impl Display, text: impl Display) {
         self.0.lock().warnings.add_about(&subject.to_string(), &text.to_string());
+    }
+
+    /// Drops the warnings so far.
+    pub(crate) fn forget_warnings(&self) {
+        self.0.lock().warnings = Warnings::default();
     }
 
     /// Prints the warnings, each service's nodes and addresses, and the data.

@@ -10,8 +10,8 @@ use crate::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
 use shoal_stackfile::{
-    Build, PROJECT_NAME, SecretSource, Source, Stack, StackError, TypedStack, Variable,
-    read_limited,
+    Build, DeclaredVolume, Need, PROJECT_NAME, SecretSource, Source, Stack, StackError, TypedStack,
+    Variable, read_limited,
 };
 use std::{
     cell::RefCell,
@@ -26,7 +26,16 @@ use zeroize::Zeroizing;
 /// A key that more services have is reported once, with their number.
 const MAX_LISTED: usize = 3;
 
+/// What `compose` adds to the reading of a project.
+pub(super) struct AsCompose<'a> {
+    /// An absolute path, in place of the first file's directory.
+    pub(super) directory: Option<String>,
+    /// The profiles of these services are active too.
+    pub(super) named: &'a [String],
+}
+
 /// The merged files of a stack.
+#[derive(Clone)]
 pub(crate) struct Project {
     file: Value,
     /// That of the first file. Paths are relative to it.
@@ -36,6 +45,8 @@ pub(crate) struct Project {
     output: Output,
     /// Services of other profiles.
     pub(super) left_out: Vec<String>,
+    /// The profiles of each service that has some.
+    pub(super) profiles: BTreeMap<String, Vec<String>>,
 }
 
 impl Project {
@@ -44,11 +55,24 @@ impl Project {
         stack: Option<&str>,
         output: &Output,
     ) -> CliResult<Project> {
+        Project::read_with(args, stack, None, output)
+    }
+
+    pub(super) fn read_with(
+        args: &StackFiles,
+        stack: Option<&str>,
+        compose: Option<&AsCompose<'_>>,
+        output: &Output,
+    ) -> CliResult<Project> {
         let sources = args.compose_file.iter().map(|path| source(path));
         let sources: Vec<Source> = sources.collect::<CliResult<_>>()?;
         let first = sources.first().and_then(|first| Path::new(&first.path).parent());
         let directory = first.unwrap_or(Path::new("/")).to_string_lossy().into_owned();
+        let directory = compose.and_then(|it| it.directory.clone()).unwrap_or(directory);
         let mut variables = Variables::read(&args.env_file, &directory, stack, output)?;
+        if compose.is_some() && stack.is_some() {
+            variables.compose_name = stack.map(str::to_owned);
+        }
         // Compose does not know the stack's name.
         let of_compose = |name: &str| if name == PROJECT_NAME { None } else { variables.get(name) };
         let compose_name = match &variables.compose_name {
@@ -73,7 +97,9 @@ impl Project {
             output.warn(format!("variables that are not set, and so are empty: {unset}"));
         }
         let mut file = file?;
-        for path in unread_overrides(&args.compose_file, &read.borrow()) {
+        // Compose's users expect that `-f` turns the override file off.
+        let given = if compose.is_some() { &[][..] } else { &args.compose_file };
+        for path in unread_overrides(given, &read.borrow()) {
             let path = path.to_string_lossy();
             let argument = shell_words::quote(&path);
             output.warn(format!("{path} is not applied: add `-c {argument}` to use it"));
@@ -81,12 +107,23 @@ impl Project {
         for list in shoal_stackfile::drop_empty_entries(&mut file)? {
             output.warn_about(list, "an empty entry is ignored");
         }
+        let of_services = shoal_stackfile::profiles(&file);
+        let named = compose.iter().flat_map(|compose| compose.named);
+        profiles.extend(named.filter_map(|name| of_services.get(name)).flatten().cloned());
         let left_out = shoal_stackfile::select(&mut file, &profiles)?;
-        if !left_out.is_empty() {
+        if !left_out.is_empty() && compose.is_none() {
             output
                 .note(format!("Leaving out services that need --profile: {}", left_out.join(", ")));
         }
-        Ok(Project { file, directory, variables, compose_name, output: output.clone(), left_out })
+        Ok(Project {
+            file,
+            directory,
+            variables,
+            compose_name,
+            output: output.clone(),
+            left_out,
+            profiles: of_services,
+        })
     }
 
     fn converted(&self) -> Result<(Stack, Vec<String>), StackError> {
@@ -127,6 +164,9 @@ impl Project {
         let mut stack = stack.typed(name)?;
         stack.compose_name.clone_from(&self.compose_name);
         stack.left_out.clone_from(&self.left_out);
+        for (key, service) in &mut stack.services {
+            service.intent.is_in_profile = self.profiles.contains_key(key);
+        }
         for (key, secret) in &mut stack.secrets {
             let source = sources.get(key).ok_or_else(|| "it has no file".to_owned());
             let content = source.and_then(|source| self.secret(source));
@@ -159,6 +199,44 @@ impl Project {
         self.file["services"][service]["image"].as_str().map(with_tag)
     }
 
+    /// The name under which Compose builds or pulls a service's image.
+    pub(super) fn local_image(&self, service: &str) -> String {
+        let built = || with_tag(&format!("{}-{service}", self.name()).to_lowercase());
+        self.image(service).unwrap_or_else(built)
+    }
+
+    /// Whether the files have this service, in any profile.
+    pub(super) fn has(&self, service: &str) -> bool {
+        !self.definition(service).is_null() || self.left_out.iter().any(|key| key == service)
+    }
+
+    /// Null unless the service is in the active profiles.
+    pub(super) fn definition(&self, service: &str) -> &Value {
+        &self.file["services"][service]
+    }
+
+    /// Changes a service as an override file would.
+    pub(super) fn edit(&mut self, service: &str, edit: Value) {
+        shoal_stackfile::merge_definition(&mut self.file["services"][service], edit);
+    }
+
+    pub(super) fn remove_key(&mut self, service: &str, key: &str) {
+        self.file["services"][service].as_object_mut().and_then(|keys| keys.remove(key));
+    }
+
+    /// The entries of `volumes`, with the names that they have in this stack.
+    pub(super) fn declared_volumes(
+        &self,
+        stack: &str,
+    ) -> CliResult<BTreeMap<String, DeclaredVolume>> {
+        Ok(self.converted()?.0.typed(stack)?.volumes)
+    }
+
+    /// The services in the order of their deployment, with what each waits for.
+    pub(super) fn needs(&self) -> CliResult<Vec<(String, Vec<Need>)>> {
+        Ok(self.converted()?.0.order)
+    }
+
     pub(super) fn with_build(&self) -> BTreeMap<String, Option<String>> {
         shoal_stackfile::with_build(&self.file)
     }
@@ -166,7 +244,7 @@ impl Project {
     /// The services in the order of their deployment. It fails as [`Project::stack`] would, and prints
     /// nothing, so that a mistake in the file shows before a long build.
     pub(super) fn order(&self) -> CliResult<Vec<String>> {
-        Ok(self.converted()?.0.order.into_iter().map(|(service, _)| service).collect())
+        Ok(self.needs()?.into_iter().map(|(service, _)| service).collect())
     }
 
     /// A service's build, with the contents of its secrets.
@@ -189,6 +267,16 @@ impl Project {
     /// The merged file as YAML, if it is a valid stack.
     pub(super) fn into_yaml(self) -> CliResult<String> {
         self.stack()?;
+        Ok(shoal_stackfile::print(self.file, &self.directory)?)
+    }
+
+    /// The same for `compose`, which always builds missing images and so never ignores `build`.
+    pub(super) fn into_yaml_with_builds(self) -> CliResult<String> {
+        let built = self.with_build().into_keys();
+        let images = built.map(|service| (service.clone(), self.local_image(&service))).collect();
+        let mut deployed = self.clone();
+        deployed.set_images(&images);
+        deployed.stack()?;
         Ok(shoal_stackfile::print(self.file, &self.directory)?)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     deployment::{Deployment, Prepared},
-    label, labelled,
+    label, labelled, poll_delay,
     standing::{Stage, Standing},
     submission::Submission,
 };
@@ -19,8 +19,6 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{signal::ctrl_c, time::sleep};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(
     deployment: &Deployment<'_>,
@@ -99,7 +97,7 @@ impl Rollout<'_> {
                 }
                 progress_at = Instant::now();
             }
-            sleep(POLL_INTERVAL).await;
+            sleep(poll_delay(progress_at.elapsed())).await;
             match self.look().await {
                 // The managers are electing a leader.
                 Err(error @ CliError::Daemon { status: 500.., .. }) => {
@@ -124,7 +122,10 @@ impl Rollout<'_> {
 
     /// The cluster knows nothing of `depends_on`, so this program has to stay until all is sent.
     fn may_detach(&self) -> bool {
-        self.deployment.flags.detach && self.pending.is_empty()
+        let has_started = |standing: &Standing| standing.is_started(Instant::now());
+        self.deployment.flags.detach
+            && self.pending.is_empty()
+            && (!self.deployment.awaits_start || self.sent.values().all(has_started))
     }
 
     async fn send_due(&mut self) -> CliResult<()> {
@@ -142,10 +143,10 @@ impl Rollout<'_> {
             if service.action == Action::Keep {
                 // Scripts for Docker's client take each service's name and ID from this line.
                 let id = &cluster.services[name].id;
-                output.service_step(
-                    name,
-                    format!("Updating service {name} (id: {id}): it is up to date"),
-                );
+                let line = format!("Updating service {name} (id: {id}): it is up to date");
+                if !self.deployment.is_for_run {
+                    output.service_step(name, line);
+                }
                 if self.view.is_none() {
                     self.view = Some(View::fetch(self.deployment).await?);
                 }

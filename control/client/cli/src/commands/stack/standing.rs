@@ -10,9 +10,11 @@ use serde_json::Value;
 use shoal_stackfile::Condition;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
+/// A task that has not failed after this time counts as started, although it is not healthy yet.
+const START_TIME: Duration = Duration::from_secs(1);
 /// Failures in one slot after which a service is not expected to come up.
 const MAX_FAILURES: usize = 3;
 
@@ -39,6 +41,8 @@ pub(super) struct Standing {
     pub(super) good: usize,
     has_to_end: bool,
     has_started: bool,
+    /// Since when all tasks of a service that is not being updated have had a running container.
+    starting_since: Option<Instant>,
     running_since: Option<Instant>,
     /// Failed tasks that were seen, and how many of them count in each slot.
     seen: BTreeSet<String>,
@@ -54,6 +58,18 @@ impl Standing {
 
     pub(super) fn is_settled(&self) -> bool {
         matches!(self.stage, Stage::Stable | Stage::Completed | Stage::Failed)
+    }
+
+    /// Whether `docker compose up -d` would have returned. It waits for no health check.
+    pub(super) fn is_started(&self, now: Instant) -> bool {
+        match self.stage {
+            Stage::Running | Stage::Stable | Stage::Completed => true,
+            Stage::Failed | Stage::Looping => false,
+            Stage::Waiting => {
+                self.has_started && self.running_since.is_some()
+                    || self.starting_since.is_some_and(|since| now - since >= START_TIME)
+            }
+        }
     }
 
     pub(super) fn meets(&self, condition: Condition) -> bool {
@@ -137,6 +153,9 @@ impl Standing {
             || self.running_since.is_some_and(|since| now - since >= monitor(service))
             || !newest.values().any(|task| is_news(task));
         let is_updating = ["updating", "rollback_started"].contains(&update);
+        let is_starting =
+            !is_updating && count(&["starting", "running", "complete"]) == newest.len().max(1);
+        self.starting_since = is_starting.then(|| self.starting_since.unwrap_or(now));
         // An update that tolerates failures keeps the old task, and retries its successor for ever.
         let is_stuck = update == "updating"
             && newest.iter().any(|(slot, task)| {

@@ -49,6 +49,13 @@ impl Logins {
         Ok(logins)
     }
 
+    /// Gives a job of `compose run` the login of its service.
+    pub(super) fn share(&mut self, service: &str, job: &str) {
+        if let Some(header) = self.of_services.get(service).cloned() {
+            self.of_services.insert(job.to_owned(), header);
+        }
+    }
+
     pub(super) fn of_image(&self, image: &str) -> Option<&str> {
         self.of_images.get(image)?.as_deref()
     }

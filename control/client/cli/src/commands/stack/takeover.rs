@@ -7,7 +7,7 @@ use super::{
 use crate::{
     args::LogLines,
     client::Client,
-    commands::send,
+    commands::{send, service_logs::LineFormat},
     error::{CliError, CliResult},
     text::{at, escape},
 };
@@ -227,7 +227,8 @@ pub(super) async fn conclude(
 async fn show_logs(Deployment { client, stack, output, .. }: &Deployment<'_>) {
     let tail = LOG_LINES.to_string();
     let lines = LogLines { details: false, follow: false, since: None, tail, timestamps: false };
-    let shown = timeout(LOG_TIMEOUT, super::logs::run(client, stack, &[], lines, None)).await;
+    let logs = super::logs::run(client, stack, &[], lines, None, LineFormat::default());
+    let shown = timeout(LOG_TIMEOUT, logs).await;
     if !matches!(shown, Ok(Ok(()))) {
         output.note("The stack's logs are not available");
     }

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Variables {
     /// Those of `--env-file`, or else of `.env`. The environment goes before them.
     of_files: BTreeMap<String, String>,
