@@ -1,6 +1,7 @@
 //! A differential test of Compose projects: Docker Compose on one node against `shoal stack deploy`
 //! on three. `cargo xtask projects` runs it on any folder; see `docs/contributing/testing.md`.
 
+mod commands;
 mod deployment;
 mod hosts;
 mod model;
@@ -42,7 +43,10 @@ fn projects_behave_as_with_compose() -> anyhow::Result<()> {
     let jobs = env::var("SHOAL_PROJECTS_JOBS").map_or(Ok(JOBS), |jobs| jobs.parse())?;
 
     let began = Instant::now();
-    let classes = run_all(&Hosts::start(&compose)?, &projects, jobs);
+    let hosts = Hosts::start(&compose)?;
+    // These come first, because a project may claim any subnet.
+    commands::compare(&hosts)?;
+    let classes = run_all(&hosts, &projects, jobs);
     let count = |class| classes.values().filter(|one| **one == class).count();
     println!("\n{} projects in {} s:", classes.len(), began.elapsed().as_secs());
     for class in Class::ALL {

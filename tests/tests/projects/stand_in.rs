@@ -15,8 +15,8 @@ pub(crate) const READY: &str = "stand-in is ready";
 pub(crate) const DEPLOYMENT_LABEL: &str = "stand-in.deployment";
 pub(crate) const SERVICE_LABEL: &str = "stand-in.service";
 
-const IMAGE: &str = "stand-in:1";
-const BUSYBOX: &str = "/.stand-in/busybox";
+pub(crate) const IMAGE: &str = "stand-in:1";
+pub(crate) const BUSYBOX: &str = "/.stand-in/busybox";
 const FUNCTIONS: &str = "/.stand-in/functions";
 /// Keys that run the project's code, fetch an image, or reach beyond the host.
 const REMOVED: &str =
