@@ -108,6 +108,15 @@ pub(crate) fn bench(
     if name == "dns" {
         docker::unbound()?;
     }
+    if name == "runtime" && part.as_deref().is_none_or(|part| part == "buildx") {
+        for (variable, path) in [
+            ("SHOAL_BUILDX", docker::buildx()),
+            ("SHOAL_NEWEST_DOCKER", docker::newest_client()),
+            ("SHOAL_DOCKERD", docker::newest_daemon()),
+        ] {
+            environment.extend(path.map(|path| (variable, path.display().to_string())));
+        }
+    }
     if name == "runtime" {
         docker::image_tools()?;
         environment.push(("SHOAL_SSHD", docker::ssh_server()?.display().to_string()));

@@ -2,6 +2,7 @@
 //! containers and tasks from it.
 
 mod build;
+mod buildx;
 mod bundle;
 mod daemon;
 mod image;
@@ -41,6 +42,8 @@ pub(crate) enum Part {
     Release,
     /// An image is built with a warm cache
     Build,
+    /// An image is built through buildx
+    Buildx,
     /// A project with 1,000 mounted files is deployed
     Project,
     /// An unchanged stack is deployed, and large stacks are planned
@@ -80,6 +83,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Build) {
         rows.extend(build::rows(runs)?);
+    }
+    if wanted(Part::Buildx) {
+        rows.extend(buildx::rows(runs)?);
     }
     if wanted(Part::Project) {
         rows.extend(project::rows(runs)?);

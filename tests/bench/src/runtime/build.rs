@@ -10,7 +10,7 @@ const AIM: f64 = 1.0;
 /// The context has this many files of this many bytes.
 const FILES: usize = 200;
 const FILE_SIZE: usize = 25_000;
-const STEPS: &str = "COPY list /app/\nRUN cp /app/list /app/installed\nCOPY . /app\n\
+pub(super) const STEPS: &str = "COPY list /app/\nRUN cp /app/list /app/installed\nCOPY . /app\n\
     RUN cat /app/file-* | md5sum >/app/sum\nCMD [\"cat\", \"/app/sum\"]\n";
 
 pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
