@@ -115,8 +115,8 @@ fn the_readmes_stack_deploys_without_a_warning_and_only_web_reaches_api() {
     fs::write(node.data_root().join("compose.yml"), stack).unwrap();
     sh(node, &format!("shoal tag {WEB_IMAGE} nginx"));
     for step in steps(readme) {
-        if step.command.contains("http enable") || step.command.contains("stack deploy") {
-            let command = step.command.replace("deploy", "deploy -d --resolve-image never");
+        if step.command.contains("http enable") || step.command.contains(" up ") {
+            let command = step.command.replace("--wait", "-d --pull never");
             assert_no_warning(&run(node, &command, &[]).unwrap());
         }
     }
