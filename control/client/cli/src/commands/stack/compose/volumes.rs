@@ -8,7 +8,7 @@ use crate::{
     text::{at, escape, list},
 };
 use serde_json::Value;
-use shoal_common::Backoff;
+use shoal_common::{Backoff, kept_volumes::KeptName};
 use shoal_labels::ANONYMOUS_OF;
 use shoal_model::{
     VolumeCopy,
@@ -70,6 +70,8 @@ impl Doomed {
         for copy in volume_copies::all(client, false).await? {
             if self.has(&copy.name) {
                 volumes.entry(copy.name.clone()).or_default().push(copy);
+            } else if KeptName::parse(&copy.name).is_some_and(|kept| self.has(kept.volume)) {
+                eprintln!("Keeping volume {} on {}: it was set aside", copy.name, copy.node);
             }
         }
         let nodes: Vec<Value> = client.get("/nodes").await?;
