@@ -119,6 +119,8 @@ pub(crate) fn bench(
     }
     if name == "runtime" {
         docker::image_tools()?;
+        environment
+            .extend(docker::compose().map(|file| ("SHOAL_COMPOSE", file.display().to_string())));
         environment.push(("SHOAL_SSHD", docker::ssh_server()?.display().to_string()));
         environment
             .extend(docker::postgres().map(|root| ("SHOAL_POSTGRES", root.display().to_string())));

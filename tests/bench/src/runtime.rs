@@ -4,6 +4,7 @@
 mod build;
 mod buildx;
 mod bundle;
+mod compose;
 mod daemon;
 mod image;
 mod memory;
@@ -48,6 +49,8 @@ pub(crate) enum Part {
     Project,
     /// An unchanged stack is deployed, and large stacks are planned
     Stack,
+    /// `compose up` and `compose run`
+    Compose,
     /// A single task is updated to an image whose pull takes 20 s
     Update,
 }
@@ -92,6 +95,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if wanted(Part::Stack) {
         rows.extend(stack::rows(runs)?);
+    }
+    if wanted(Part::Compose) {
+        rows.extend(compose::rows(runs)?);
     }
     if wanted(Part::Update) {
         rows.extend(update::rows(runs)?);
