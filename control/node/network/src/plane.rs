@@ -615,7 +615,9 @@ pub(crate) fn overlay_mtu(uplink: u32) -> u32 {
     const OVERHEAD: u32 = 80;
     // IPv6 needs 1280 (RFC 8200, section 5).
     const MIN_MTU: u32 = 1280;
-    uplink.saturating_sub(OVERHEAD).max(MIN_MTU)
+    // The engine's limit. InfiniBand and loopback have more.
+    const MAX_MTU: u32 = 65_000;
+    uplink.saturating_sub(OVERHEAD).clamp(MIN_MTU, MAX_MTU)
 }
 
 fn load(dir: &std::path::Path) -> Result<Endpoints> {
