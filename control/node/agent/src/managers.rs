@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use shoal_common::{Durability, JsonFile, OnDamage, replace_file};
-use shoal_identity::Slowdown;
+use shoal_identity::{REACH_TIMEOUT, Slowdown};
 use shoal_model::Role;
 use shoal_rpc::ManagersInfo;
 use std::{net::SocketAddr, path::Path, time::Duration};
@@ -25,6 +25,9 @@ const MAX_ELECTION_DELAY: Duration = Duration::from_millis(500);
 /// leads. Each attempt costs the leader a connection, and it is busy because thousands of nodes
 /// connect at the same time.
 const MAX_BUSY_ATTEMPTS: usize = 4;
+
+/// How often the timeout for TCP's handshake doubles while no manager responds.
+const MAX_REACH_DOUBLINGS: usize = 2;
 
 /// Maximum number of managers in the list. A cluster has up to seven.
 const MAX_MANAGERS: usize = 32;
@@ -200,6 +203,13 @@ impl ManagerSelector {
                 self.silence = None;
             }
         }
+    }
+
+    /// The timeout for TCP's handshake. It grows with each round in which no manager responds,
+    /// because this node's own line may have a long queue.
+    pub(crate) fn reach_timeout(&self) -> Duration {
+        let rounds = self.failed_handshakes / self.managers.len().max(1);
+        REACH_TIMEOUT * (1 << rounds.min(MAX_REACH_DOUBLINGS))
     }
 
     /// Records that the leader has not responded to a heartbeat within `timeout`.
@@ -453,6 +463,20 @@ mod tests {
         assert_eq!([1, 2, 3, 1, 2].map(|n| time_out(&mut selector, n, now)), [2, 2, 2, 4, 8]);
         led.update(&managers_info(&[1, 2, 3], "m2"));
         assert_eq!([2, 2, 2].map(|n| time_out(&mut led, n, now)), [2, 4, 8]);
+    }
+
+    #[test]
+    fn tcp_gets_more_time_only_while_no_manager_responds() {
+        let now = Instant::now();
+        let mut selector = ManagerSelector::new(Vec::new(), &[1, 2].map(addr));
+        let milliseconds = [1, 2, 1, 2, 1, 2, 1].map(|manager| {
+            let timeout = selector.reach_timeout();
+            selector.handle_handshake(addr(manager), Handshake::Failed, now);
+            timeout.as_millis()
+        });
+        assert_eq!(milliseconds, [1_500, 1_500, 3_000, 3_000, 6_000, 6_000, 6_000]);
+        selector.handle_handshake(addr(2), Handshake::Done(Duration::ZERO), now);
+        assert_eq!(selector.reach_timeout(), REACH_TIMEOUT);
     }
 
     #[test]

@@ -13,8 +13,9 @@ mod ticket;
 
 pub use acceptor::MAX_CONNECTIONS;
 pub use client::{
-    CLIENT_KEEPALIVE_TIMEOUT, connect, connect_for_bulk, connect_for_streams, connect_measured,
-    connect_quietly, connect_to_node, connect_within, fetch_clock_offset, fetch_root,
+    CLIENT_KEEPALIVE_TIMEOUT, ConnectTimeouts, REACH_TIMEOUT, connect, connect_for_bulk,
+    connect_for_streams, connect_measured, connect_quietly, connect_to_node, connect_within,
+    fetch_clock_offset, fetch_root,
 };
 pub use dialer::{CallBackBroker, Destination, Dialer};
 pub use listener::{ControlListener, RelayHandler};

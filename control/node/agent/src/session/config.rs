@@ -5,7 +5,9 @@ use anyhow::{Context, Result, bail};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use shoal_common::{Backoff, boxed, spawn_blocking};
-use shoal_identity::{IdentityError, NodeCertificate, client_config, connect_measured};
+use shoal_identity::{
+    ConnectTimeouts, IdentityError, NodeCertificate, client_config, connect_measured,
+};
 use shoal_model::{NodeDescription, Role};
 use shoal_rpc::{
     Announcement, LeaveRequest, ManagersInfo, announcement::News,
@@ -217,8 +219,9 @@ impl SessionConfig {
         let certificate = self.certificate.borrow().clone();
         let tls = client_config(certificate.trust(), Some(&certificate))?;
         let limit = self.connect_timeout(max_retry_delay);
+        let timeouts = ConnectTimeouts { reach: self.selector().reach_timeout(), handshake: limit };
         let began = Instant::now();
-        let connected = connect_measured(limit, self.dialed_addr(manager), tls).await;
+        let connected = connect_measured(timeouts, self.dialed_addr(manager), tls).await;
         let took = began.elapsed();
         let handshake = match &connected {
             Ok((_, distance)) => {

@@ -31,7 +31,7 @@ use tower::service_fn;
 
 /// Timeout for the TCP connection. A client that does not reach a host tries another soon, even if
 /// it allows a busy host more time for the handshake. Long enough to send the first packet twice.
-const REACH_TIMEOUT: Duration = Duration::from_millis(1_500);
+pub const REACH_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Round trips that are added to the timeouts for the handshake and for a ping. The handshake takes
 /// two, and a lost packet up to three more.
@@ -64,6 +64,21 @@ const BULK_READ: usize = 64 << 10;
 /// A buffer of this size is never used: rustls reads from the socket directly.
 const NO_BUFFER: usize = 1;
 
+/// How long a connection may take.
+#[derive(Clone, Copy, Debug)]
+pub struct ConnectTimeouts {
+    /// For TCP's handshake.
+    pub reach: Duration,
+    /// For that and TLS together. It is extended for a distant peer.
+    pub handshake: Duration,
+}
+
+impl From<Duration> for ConnectTimeouts {
+    fn from(handshake: Duration) -> ConnectTimeouts {
+        ConnectTimeouts { reach: handshake.min(REACH_TIMEOUT), handshake }
+    }
+}
+
 /// Connects to the manager at `addr`. The channel reconnects by itself when the connection breaks.
 #[boxed]
 pub async fn connect(addr: SocketAddr, tls: Arc<ClientConfig>) -> Result<Channel, IdentityError> {
@@ -81,7 +96,7 @@ pub async fn connect_within(
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
     let endpoint = Endpoint::from_static(PLACEHOLDER_URL).keep_alive_while_idle(true);
-    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr.into(), tls).await?.0)
+    Ok(dial(endpoint, limit.into(), keepalive_timeout, NO_BUFFER, addr.into(), tls).await?.0)
 }
 
 /// Like [`connect_within`], but pings only during calls. For a connection that is kept open and
@@ -94,17 +109,17 @@ pub async fn connect_quietly(
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
     let endpoint = Endpoint::from_static(PLACEHOLDER_URL).keep_alive_while_idle(false);
-    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, addr.into(), tls).await?.0)
+    Ok(dial(endpoint, limit.into(), keepalive_timeout, NO_BUFFER, addr.into(), tls).await?.0)
 }
 
 /// Like [`connect_within`] without pings. Also returns the network's round trip to the manager.
 #[boxed]
 pub async fn connect_measured(
-    limit: Duration,
+    timeouts: ConnectTimeouts,
     addr: SocketAddr,
     tls: Arc<ClientConfig>,
 ) -> Result<(Channel, Duration), IdentityError> {
-    dial(Endpoint::from_static(PLACEHOLDER_URL), limit, None, NO_BUFFER, addr.into(), tls).await
+    dial(Endpoint::from_static(PLACEHOLDER_URL), timeouts, None, NO_BUFFER, addr.into(), tls).await
 }
 
 /// Like [`connect_within`], for answers that may be read slowly or not at all: up to
@@ -120,7 +135,7 @@ pub async fn connect_for_streams(
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
-    Ok(dial(endpoint, limit, keepalive_timeout, NO_BUFFER, to, tls).await?.0)
+    Ok(dial(endpoint, limit.into(), keepalive_timeout, NO_BUFFER, to, tls).await?.0)
 }
 
 /// Connects to a node for a few short calls, without pings.
@@ -130,7 +145,7 @@ pub async fn connect_to_node(
     tls: Arc<ClientConfig>,
 ) -> Result<Channel, IdentityError> {
     let endpoint = Endpoint::from_static(PLACEHOLDER_URL);
-    Ok(dial(endpoint, CONNECT_TIMEOUT, None, NO_BUFFER, to, tls).await?.0)
+    Ok(dial(endpoint, CONNECT_TIMEOUT.into(), None, NO_BUFFER, to, tls).await?.0)
 }
 
 /// Connects to a node for large transfers.
@@ -144,13 +159,13 @@ pub async fn connect_for_bulk(
         .initial_stream_window_size(stream)
         .initial_connection_window_size(connection)
         .max_frame_size(BULK_FRAME);
-    Ok(dial(endpoint, CONNECT_TIMEOUT, None, BULK_READ, to, tls).await?.0)
+    Ok(dial(endpoint, CONNECT_TIMEOUT.into(), None, BULK_READ, to, tls).await?.0)
 }
 
 /// `read_buffer`: bytes that are read from the socket at once. Also returns the round trip.
 async fn dial(
     mut endpoint: Endpoint,
-    limit: Duration,
+    timeouts: ConnectTimeouts,
     keepalive_timeout: Option<Duration>,
     read_buffer: usize,
     to: Destination,
@@ -158,7 +173,7 @@ async fn dial(
 ) -> Result<(Channel, Duration), IdentityError> {
     let addr = to.addr;
     let connector = TlsConnector::from(tls);
-    let (first, spare) = open(&connector, &to, limit, read_buffer).await.map_err(|error| {
+    let (first, spare) = open(&connector, &to, timeouts, read_buffer).await.map_err(|error| {
         let reason = chain(&error);
         if is_closed(&error) {
             IdentityError::Busy { addr, reason }
@@ -183,7 +198,7 @@ async fn dial(
             async move {
                 let stream = match first {
                     Some(stream) => stream,
-                    None => open(&connector, &to, limit, read_buffer).await?.0,
+                    None => open(&connector, &to, timeouts, read_buffer).await?.0,
                 };
                 io::Result::Ok(TokioIo::new(stream))
             }
@@ -197,16 +212,18 @@ async fn dial(
 async fn open(
     connector: &TlsConnector,
     to: &Destination,
-    limit: Duration,
+    timeouts: ConnectTimeouts,
     read_buffer: usize,
 ) -> io::Result<(TlsStream<BufReader<TcpStream>>, Duration)> {
+    let ConnectTimeouts { reach, handshake: limit } = timeouts;
     let is_accepted = AtomicBool::new(false);
     let direct = async {
         let began = Instant::now();
-        let reach = limit.min(REACH_TIMEOUT);
         let tcp =
             timeout(reach, TcpStream::connect(to.addr)).await.map_err(|_| no_answer(reach))??;
         is_accepted.store(true, Ordering::Relaxed);
+        // After a slow TCP handshake, TLS needs time too.
+        let limit = limit.max(began.elapsed() * 2);
         secure(connector, tcp, to.addr, began, limit, read_buffer).await
     };
     let Some(node) = &to.node else { return direct.await };
