@@ -146,6 +146,19 @@ pub(crate) async fn remotes(texts: &[String]) -> Result<Vec<SocketAddr>, Control
     Ok(managers)
 }
 
+/// The DNS names among the addresses of managers, as `NAME:PORT`.
+pub(crate) fn names(texts: &[String]) -> Result<Vec<String>, ControlError> {
+    let mut names = Vec::new();
+    for text in texts {
+        let (host, port) = split(text)?;
+        // An IPv6 address with a zone does not parse.
+        if host.parse::<IpAddr>().is_err() && !host.contains(':') {
+            names.push(format!("{host}:{}", port.unwrap_or(CONTROL_PORT)));
+        }
+    }
+    Ok(names)
+}
+
 /// This host's address on its route to the first manager that it has a route to, preferably by
 /// IPv4, like [`advertise`]. `None` if that manager is on this host.
 pub(crate) fn on_route_to(managers: &[SocketAddr]) -> Option<IpAddr> {
@@ -303,5 +316,11 @@ mod tests {
         for bad in ["192.0.2.1:0", "192.0.2.1:x", ":5", "h:70000"] {
             assert!(split(bad).unwrap_err().message.contains(bad), "{bad}");
         }
+    }
+
+    #[test]
+    fn only_names_are_looked_up_again() {
+        let given = ["192.0.2.1:2377", "::1", "[fe80::1%2]:2377", "home.test", "vps.test:4000"];
+        assert_eq!(names(&given.map(String::from)).unwrap(), ["home.test:2377", "vps.test:4000"]);
     }
 }

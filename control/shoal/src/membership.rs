@@ -164,6 +164,7 @@ impl Membership {
                 api_tls.as_ref()?.near_end(shoal_manager::clock::now())
             }),
             managers: record.managers.clone(),
+            manager_names: record.manager_names.clone(),
             description: NodeDescription {
                 control_addr: Some(record.advertise),
                 other_addr: record.other_addr(),

@@ -39,6 +39,9 @@ pub(crate) struct Record {
     pub(crate) origin: Option<Origin>,
     /// Managers known when it joined. The agent has the present ones.
     pub(crate) managers: Vec<SocketAddr>,
+    /// The DNS names by which it joined, as `NAME:PORT`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) manager_names: Vec<String>,
 }
 
 /// Where a node has found the address that it advertises.
@@ -87,6 +90,7 @@ impl Record {
             local: behind(links, data_path, listen, managers).await?,
             origin: origin.filter(|_| any),
             managers: Vec::new(),
+            manager_names: Vec::new(),
         })
     }
 

@@ -207,6 +207,7 @@ async fn record(
         local: addresses::behind(&links, data_path, listen, &[]).await?,
         origin: None,
         managers: vec![advertise],
+        manager_names: Vec::new(),
     })
 }
 

@@ -20,7 +20,9 @@ use crate::{
     runner::RunnerContext,
     saved::ASSIGNMENT_FILE,
     scrapes::Scraper,
-    session::{DesiredTls, Farewell, Session, SessionConfig, SessionState, notify_leave},
+    session::{
+        DesiredTls, Farewell, NameFollower, Session, SessionConfig, SessionState, notify_leave,
+    },
 };
 use anyhow::{Context, Result, bail};
 use futures_util::Stream;
@@ -69,6 +71,8 @@ pub struct AgentConfig {
     pub api_certificate_ends: Arc<dyn Fn() -> Option<shoal_model::Timestamp> + Send + Sync>,
     /// Control addresses of managers to try first.
     pub managers: Vec<SocketAddr>,
+    /// The DNS names among the addresses that the node was given when it joined, as `NAME:PORT`.
+    pub manager_names: Vec<String>,
     /// What the node reports about itself to the managers.
     pub description: NodeDescription,
     /// Images of this node.
@@ -172,7 +176,10 @@ impl Agent {
         let (assignments, assigned) = watch::channel(last);
         let (state, session) = watch::channel(SessionState::default());
         let managers_file = config.state_dir.join(MANAGERS_FILE);
-        let selector = ManagerSelector::new(load_managers(&managers_file), &config.managers);
+        let mut selector = ManagerSelector::new(load_managers(&managers_file), &config.managers);
+        if !config.manager_names.is_empty() {
+            selector.follow_names();
+        }
         let session_config = SessionConfig {
             selector: Arc::new(Mutex::new(selector)),
             managers_file: Some(Arc::new(Mutex::new(managers_file))),
@@ -240,6 +247,15 @@ impl Agent {
                 }
             },
         ));
+        if !config.manager_names.is_empty() {
+            let follower = NameFollower {
+                names: config.manager_names,
+                config: session_config.clone(),
+                session: session.clone(),
+                plane: Arc::clone(&plane),
+            };
+            tasks.spawn(supervised("the managers' names", follower, NameFollower::run));
+        }
         let (listen, advertise) = (config.listen, config.control_addr);
         tasks.spawn(supervised(
             "the server for other nodes",

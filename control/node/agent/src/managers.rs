@@ -91,6 +91,14 @@ pub(crate) struct ManagerSelector {
     failed_handshakes: usize,
     /// How the last session ended, unless a connection has failed since.
     silence: Option<Silence>,
+    /// Whether the node joined by a name, which may lead to another address than the advertised one.
+    follows_names: bool,
+    /// The addresses that only a lookup of such a name has added.
+    looked_up: Vec<SocketAddr>,
+    /// Where the last session began.
+    session_addr: Option<SocketAddr>,
+    /// The leader with that address, if it advertises another one.
+    found: Option<KnownManager>,
 }
 
 impl ManagerSelector {
@@ -115,7 +123,51 @@ impl ManagerSelector {
             slowdown: Slowdown::default(),
             failed_handshakes: 0,
             silence: None,
+            follows_names: false,
+            looked_up: Vec::new(),
+            session_addr: None,
+            found: None,
         }
+    }
+
+    /// For a node that joined by a name.
+    pub(crate) fn follow_names(&mut self) {
+        self.follows_names = true;
+    }
+
+    /// Adds the present addresses of the managers' names, in place of their earlier ones.
+    pub(crate) fn handle_lookup(&mut self, found: &[SocketAddr]) {
+        let outdated = Vec::from_iter(self.looked_up.extract_if(.., |addr| !found.contains(addr)));
+        self.managers.retain(|known| !(known.id.is_empty() && outdated.contains(&known.addr)));
+        for &addr in found {
+            let is_new = self.managers.iter().all(|known| known.addr != addr);
+            if is_new && self.managers.len() < MAX_MANAGERS {
+                tracing::info!(%addr, "a manager's name has a new address");
+                self.managers.push(KnownManager { id: String::new(), addr });
+                self.looked_up.push(addr);
+            }
+        }
+    }
+
+    /// A leader keeps advertising the address that it had. If its name led elsewhere, all calls go
+    /// there, and the advertised address is only tried after a failure.
+    fn prefer_session_addr(&mut self, managers: &mut Vec<KnownManager>) {
+        self.found = None;
+        let Some(reached) = self.session_addr.filter(|_| self.follows_names) else { return };
+        if managers.iter().any(|known| known.addr == reached) {
+            return;
+        }
+        if let Some(leader) = managers.iter_mut().find(|known| Some(&*known.id) == self.leader()) {
+            let advertised = std::mem::replace(&mut leader.addr, reached);
+            tracing::debug!(%advertised, %reached, "the leader responds at another address");
+            self.found = Some(leader.clone());
+            managers.push(KnownManager { id: String::new(), addr: advertised });
+        }
+    }
+
+    /// The last leader, if a name led to it at an address that it does not advertise.
+    pub(crate) fn found(&self) -> Option<&KnownManager> {
+        self.found.as_ref()
     }
 
     /// All known managers.
@@ -169,11 +221,13 @@ impl ManagerSelector {
 
     /// Replaces the list by the one that the leader has sent. Returns whether it has changed.
     pub(crate) fn update(&mut self, managers_info: &ManagersInfo) -> bool {
-        let received = self.receive(managers_info);
+        let mut received = self.receive(managers_info);
+        self.prefer_session_addr(&mut received);
         if received.is_empty() || received == self.managers {
             return false;
         }
         self.managers = received;
+        self.looked_up.clear();
         true
     }
 
@@ -219,6 +273,7 @@ impl ManagerSelector {
 
     /// Records a new session. If the silent leader still leads, it was only slow.
     pub(crate) fn handle_session(&mut self, leader: SocketAddr, now: Instant) {
+        self.session_addr = Some(leader);
         if let Some(silence) = self.silence.take()
             && silence.leader == leader
         {
@@ -350,6 +405,42 @@ mod tests {
         assert_eq!(selector.target(), Some(addr(5)), "the leader's new address");
         selector.update(&moved);
         assert_eq!(selector.all().len(), 1, "the leader's own list replaces all");
+    }
+
+    fn addrs(selector: &ManagerSelector) -> Vec<SocketAddr> {
+        selector.all().iter().map(|known| known.addr).collect()
+    }
+
+    #[test]
+    fn a_leader_is_called_where_its_name_led_and_also_after_a_restart() {
+        let mut selector = ManagerSelector::new(Vec::new(), &[addr(1)]);
+        for _ in 0..2 {
+            selector.follow_names();
+            selector.handle_session(addr(9), Instant::now());
+            selector.update(&managers_info(&[1], "m1"));
+            assert_eq!(selector.target(), Some(addr(9)));
+            assert_eq!(addrs(&selector), [9, 1].map(addr));
+            assert_eq!(selector.found(), selector.all().first());
+            selector = ManagerSelector::new(selector.all().to_vec(), &[addr(1)]);
+        }
+        selector.follow_names();
+        selector.handle_session(addr(1), Instant::now());
+        selector.update(&managers_info(&[1], "m1"));
+        assert_eq!(addrs(&selector), [addr(1)], "the advertised address works again");
+        assert_eq!(selector.found(), None);
+    }
+
+    #[test]
+    fn a_lookup_replaces_only_the_results_of_earlier_lookups() {
+        let mut selector = ManagerSelector::new(Vec::new(), &[addr(3)]);
+        selector.add(&managers_info(&[1, 2], "m1"));
+        selector.handle_lookup(&[1, 3, 8].map(addr));
+        assert_eq!(addrs(&selector), [3, 1, 2, 8].map(addr));
+        selector.handle_lookup(&[addr(9)]);
+        assert_eq!(addrs(&selector), [3, 1, 2, 9].map(addr));
+        selector.handle_lookup(&Vec::from_iter((10..200).map(addr)));
+        assert_eq!(addrs(&selector)[..3], [3, 1, 2].map(addr));
+        assert_eq!(selector.all().len(), MAX_MANAGERS);
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod call_backs;
 mod config;
 mod families;
 mod handler;
+mod names;
 mod subscriptions;
 
 pub use config::{DesiredTls, Farewell, SessionConfig};
@@ -13,6 +14,7 @@ pub use handler::SessionHandler;
 
 use config::Connection;
 pub(crate) use config::{call_leader, notify_leave};
+pub(crate) use names::NameFollower;
 use subscriptions::Subscriptions;
 
 use crate::{

@@ -76,6 +76,9 @@ impl Input {
         let (table, Input { node, local, .. }) = (self.corrected(), self);
         let named = with_containers(&table, local, &node.node_id);
         let mut net = net_table(self.generation, &named, node.overlay_mtu, local);
+        if let Some(found) = &node.found_manager {
+            found.add_paths(&table, &mut net.peers);
+        }
         node.proxies.names.add_to(&mut net.names, self);
         let policies = self.policies.to_vec();
         NetTable { zone: public_zone(&table, node, self.address, local), policies, ..net }

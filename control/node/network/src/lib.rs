@@ -73,5 +73,5 @@ pub use plugins::NetworkPlugins;
 pub use plugins::settings::{EndpointOptions, Joined, PluginSettings};
 pub use ports::InUse;
 pub use shoal_lb::id as kernel_id;
-pub use tables::gateway;
+pub use tables::{FoundManager, gateway};
 pub use teardown::tear_down;

@@ -1,6 +1,7 @@
 //! Builds the tables of the load balancer and of the `shoal net` process. Their input is the
 //! manager's table and the containers that are attached on this node. Pure.
 mod closed;
+mod found_manager;
 mod holders;
 mod mesh;
 mod node_local;
@@ -16,6 +17,7 @@ mod unresponsive;
 pub(crate) mod tests;
 
 pub(crate) use closed::closed_networks;
+pub use found_manager::FoundManager;
 pub(crate) use mesh::ingress_of;
 pub(crate) use node_local::{task_children, task_veth_ifname, without_node_local};
 pub(crate) use proxies::{Proxies, backends, own_containers};
@@ -130,6 +132,7 @@ impl LocalEndpoint {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct NodeLinks {
     pub(crate) node_id: String,
+    pub(crate) found_manager: Option<FoundManager>,
     pub(crate) overlay_ifindex: u32,
     /// The Ethernet link on which the node's own packets to published ports arrive.
     pub(crate) uplink_ifindex: u32,

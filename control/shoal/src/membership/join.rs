@@ -138,7 +138,8 @@ impl Membership {
     ) -> Result<(), ControlError> {
         let _changing = self.changing.lock().await;
         self.not_member()?;
-        let managers = remotes(&request.remote_addrs.unwrap_or_default()).await?;
+        let given = request.remote_addrs.unwrap_or_default();
+        let managers = remotes(&given).await?;
         let record = self
             .new_record(
                 request.listen_addr,
@@ -153,6 +154,7 @@ impl Membership {
             return Err(ControlError::new(ErrorKind::InvalidArgument, text));
         }
         self.check_control_ports(record.listen(), record.advertise)?;
+        let record = Record { manager_names: crate::addresses::names(&given)?, ..record };
         let token = request.join_token.unwrap_or_default();
         let request = JoinRequest { managers, token, availability, record };
         let membership = self.this.upgrade().expect("a membership is always in an Arc");

@@ -11,6 +11,15 @@ use tokio::time::{Instant, sleep};
 const RATE_PERIOD: Duration = Duration::from_secs(1);
 
 impl Plane {
+    /// Notes where the session has reached a manager, if that is not its advertised address.
+    pub fn set_found_manager(&self, found: Option<crate::FoundManager>) {
+        let before = std::mem::replace(&mut self.desired.lock().node.found_manager, found.clone());
+        if before != found {
+            tracing::debug!(?found, "the overlay's other address for a manager has changed");
+            self.request_table_update();
+        }
+    }
+
     /// The overlay as the `shoal net` process sees it. With `probe_paths` the paths are probed and
     /// their problems listed.
     #[boxed]
