@@ -20,13 +20,16 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts")
 }
 
-/// Whether client and daemon have the version of the transcripts. Others use other words.
-fn versions_fit(node: &Node, what: &str) -> bool {
-    let format = "{{.Client.Version}} {{.Server.Version}}";
+/// Docker's programs in a run against Shoal, and in one against Docker.
+const CLIENT: &str = "{{.Client.Version}}";
+const CLIENT_AND_DAEMON: &str = "{{.Client.Version}} {{.Server.Version}}";
+
+/// Whether Docker's programs have the version of the transcripts. Others use other words.
+fn versions_fit(node: &Node, format: &str, what: &str) -> bool {
     let versions = node.docker(&["version", "--format", format]).unwrap().ok().unwrap();
     let fit = versions.split(' ').all(|version| version.starts_with(VERSION));
     if !fit {
-        let reason = format!("client and daemon must be of Docker {VERSION}x, and are {versions}");
+        let reason = format!("Docker's programs must be of version {VERSION}x, and are {versions}");
         skip(what, &reason);
     }
     fit
@@ -79,7 +82,7 @@ fn differences(cluster: &Cluster, file: &Path, daemon: &str) -> anyhow::Result<S
 /// Runs a transcript with Shoal.
 fn check(name: &str) {
     let cluster = Cluster::builder().nodes(1).start().unwrap();
-    if !versions_fit(cluster.node(0), &format!("the transcript {name}")) {
+    if !versions_fit(cluster.node(0), CLIENT, &format!("the transcript {name}")) {
         return;
     }
     let file = directory().join(format!("{name}.txt"));
@@ -141,7 +144,7 @@ fn docker_itself_prints_what_the_transcripts_say() {
         let file = entry.unwrap().path();
         let cluster = Cluster::builder().nodes(1).without_daemons().start().unwrap();
         cluster.node(0).start_dockerd(&programs, &[]).unwrap();
-        if !versions_fit(cluster.node(0), WHAT) {
+        if !versions_fit(cluster.node(0), CLIENT_AND_DAEMON, WHAT) {
             return;
         }
         found += &differences(&cluster, &file, "docker").unwrap();
