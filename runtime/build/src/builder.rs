@@ -9,6 +9,7 @@ use crate::{
     kept::{ContextKey, Kept},
     options::Options,
     places::{Places, remove},
+    results::Results,
     version,
 };
 use parking_lot::Mutex;
@@ -58,6 +59,7 @@ pub struct Builder {
     pub(crate) places: Places,
     images: Arc<ImageStore>,
     cache_size: u64,
+    results: Results,
     accepted: Arc<Semaphore>,
     running: Semaphore,
     /// Builds read it, and deleting from the cache writes it. Deleting never waits for it, as new builds
@@ -129,6 +131,7 @@ impl Builder {
             places: Places { data: absolute(data), run: absolute(run), cgroup },
             images,
             cache_size,
+            results: Results::default(),
             accepted: Arc::new(Semaphore::new(MAX_BUILDS)),
             running: Semaphore::new(MAX_RUNNING),
             store: RwLock::default(),
@@ -220,8 +223,9 @@ impl Builder {
         };
         let id = build.context.id().to_owned();
         let processes = Processes(format!("{}/{id}", self.places.cgroup));
-        let (places, images) = (&self.places, &self.images);
-        let mut job = Job { places, images, build: &mut build, used: Vec::new() };
+        let replaces_steps = build.context.options.no_cache;
+        let Builder { places, images, results, .. } = &**self;
+        let mut job = Job { places, images, results, build: &mut build, used: Vec::new() };
         let run = async {
             tracing::debug!("starting a build");
             self.open_store().await?;
@@ -238,6 +242,9 @@ impl Builder {
         let used = job.used.into_iter().collect();
         let noted = self.blocking(move |builder| {
             drop(processes);
+            if replaces_steps {
+                builder.results.forget();
+            }
             remove(&builder.places.run.join(id))?;
             let _files = builder.files.lock();
             cache::note_uses(&builder.places, used)
@@ -303,6 +310,9 @@ impl Builder {
             return self.prune(prune).await;
         }
         let chosen = prune.choose(&before, self.places.space().0);
+        if !chosen.is_empty() {
+            self.results.forget();
+        }
         let is_all = before.iter().all(|record| record.mount.is_some() || chosen.contains(record));
         let deleted_some = !is_all && self.delete_images(&chosen).await.inspect_err(|error| {
             tracing::warn!(%error, "deleting the whole build cache, because it cannot be deleted in part");

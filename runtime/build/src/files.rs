@@ -7,7 +7,7 @@ use crate::{
     error::{BuildError, IoContext},
     places::remove,
 };
-use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};
+use rustix::fs::{XattrFlags, lgetxattr, llistxattr, lsetxattr};
 use sha2::{Digest, Sha256};
 use shoal_common::clean_path;
 use shoal_images::{Cancel, ImageError, Rootfs};
@@ -22,6 +22,8 @@ use std::{
 
 /// The attribute that `setcap` writes.
 const CAPABILITIES: &str = "security.capability";
+/// Linux's limit for an attribute's value, and for a file's list of names, bytes.
+const MAX_ATTRIBUTE: usize = 64 << 10;
 
 /// Where a path leads, relative to `root` and without links.
 pub(crate) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
@@ -43,9 +45,10 @@ pub(crate) fn source(root: &Path, path: &Path) -> Result<PathBuf, BuildError> {
     })
 }
 
-/// A digest of the names, modes and contents at and below a path. Times do not count.
+/// A digest of the names, modes, attributes and contents at and below a path. Times do not count.
 pub(crate) fn tree_digest(top: &Path, cancel: &Cancel) -> Result<String, BuildError> {
     let mut hash = Sha256::new();
+    let mut buffer = vec![0; MAX_ATTRIBUTE];
     walk(top, cancel, |path, inner, found| {
         let content = if found.is_file() {
             file_digest(path)?.into()
@@ -59,9 +62,30 @@ pub(crate) fn tree_digest(top: &Path, cancel: &Cancel) -> Result<String, BuildEr
             hash.update(text.as_encoded_bytes());
             hash.update([0]);
         }
+        for attribute in attributes(path, &mut buffer)? {
+            hash.update(attribute.len().to_le_bytes());
+            hash.update(attribute);
+        }
         Ok(())
     })?;
     Ok(hex::encode(hash.finalize()))
+}
+
+/// The extended attributes that `COPY` keeps, each as its name, a zero byte and its value.
+fn attributes(path: &Path, buffer: &mut [u8]) -> io::Result<BTreeSet<Vec<u8>>> {
+    let names = match llistxattr(path, &mut *buffer) {
+        Ok(length) => buffer[..length].to_vec(),
+        Err(rustix::io::Errno::NOTSUP) => Vec::new(),
+        Err(error) => return Err(error.into()),
+    };
+    let mut attributes = BTreeSet::new();
+    for name in names.split(|byte| *byte == 0) {
+        if name == CAPABILITIES.as_bytes() || name.starts_with(b"user.") {
+            let length = lgetxattr(path, name, &mut *buffer)?;
+            attributes.insert([name, &[0], &buffer[..length]].concat());
+        }
+    }
+    Ok(attributes)
 }
 
 pub(crate) fn file_digest(path: &Path) -> io::Result<String> {

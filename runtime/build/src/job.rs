@@ -2,9 +2,13 @@
 
 use crate::{
     buildah::Buildah,
+    cache::Contents,
     context::{ADDITIONAL, Context, FILES},
     error::BuildError,
+    follow::say,
+    output::UNUSED,
     places::{Places, private_directory, remove},
+    results::{Inputs, Outcome, Results},
     sandbox::Network,
     secrets::Secrets,
     stages::Stages,
@@ -35,6 +39,7 @@ pub struct Build {
 pub(crate) struct Job<'a> {
     pub(crate) places: &'a Places,
     pub(crate) images: &'a Arc<ImageStore>,
+    pub(crate) results: &'a Results,
     pub(crate) build: &'a mut Build,
     /// Ids of the cache's images that it has needed so far.
     pub(crate) used: Vec<String>,
@@ -56,20 +61,42 @@ impl Job<'_> {
         }
         self.used.clone_from(&ids);
 
-        let in_memory = places.run.join(context.id());
-        private_directory(&in_memory)?;
-        let stages = Stages {
-            places,
-            build,
-            buildah,
-            cancel,
-            secrets: secrets.write(&in_memory)?,
-            in_memory,
-            bases: &ids,
-            built: BTreeMap::new(),
-            used: &mut self.used,
+        let generation = self.results.generation();
+        let mut inputs = None;
+        if !context.options.no_cache {
+            inputs = Some(Inputs::of(context, &ids, cancel).await?);
+        }
+        let outcome = if let Some(outcome) = self.earlier_outcome(inputs.as_ref())? {
+            tracing::debug!(image = outcome.target.id, "the inputs are those of an earlier build");
+            self.used.clone_from(&outcome.used);
+            say(&build.output, outcome.cached_output.clone()).await;
+            outcome
+        } else {
+            let in_memory = places.run.join(context.id());
+            private_directory(&in_memory)?;
+            let mut stages = Stages {
+                places,
+                build,
+                buildah,
+                cancel,
+                secrets: secrets.write(&in_memory)?,
+                in_memory,
+                bases: &ids,
+                built: BTreeMap::new(),
+                used: &mut self.used,
+                cached_output: Vec::new(),
+                has_other_inputs: false,
+            };
+            let outcome = Arc::new(stages.build_all().await?);
+            if let Some(inputs) = inputs
+                && !stages.has_other_inputs
+            {
+                self.results.keep(generation, inputs, Arc::clone(&outcome));
+            }
+            outcome
         };
-        let target = stages.build_all().await?;
+        warn_of_unused_arguments(build).await;
+        let target = &outcome.target;
         // Otherwise the sync of the image would write the context to the disk.
         let files = [FILES, ADDITIONAL].map(|name| directory.join(name));
         let delete = move || files.iter().try_for_each(|path| remove(path));
@@ -79,5 +106,26 @@ impl Job<'_> {
         transfer
             .export(&target.id, is_base, target.inherited.start_interval, &context.options)
             .await
+    }
+
+    fn earlier_outcome(&self, inputs: Option<&Inputs>) -> Result<Option<Arc<Outcome>>, BuildError> {
+        let Some(outcome) = inputs.and_then(|inputs| self.results.find(inputs)) else {
+            return Ok(None);
+        };
+        // A damaged cache is deleted as a whole.
+        let is_stored = Contents::read(self.places)?.has_image(&outcome.target.id);
+        Ok(is_stored.then_some(outcome))
+    }
+}
+
+async fn warn_of_unused_arguments(build: &Build) {
+    let Context { dockerfile, options, .. } = &build.context;
+    let unused = options.arguments.keys().map(String::as_str).filter(|name| {
+        // Proxies apply without `ARG`.
+        !dockerfile.declared.contains(*name) && !name.to_ascii_lowercase().ends_with("_proxy")
+    });
+    let unused = Vec::from_iter(unused).join(" ");
+    if !unused.is_empty() {
+        say(&build.output, vec![format!("{UNUSED} [{unused}]\n")]).await;
     }
 }

@@ -37,6 +37,7 @@ mod options;
 mod output;
 mod places;
 mod recipe;
+mod results;
 mod sandbox;
 mod secrets;
 mod stages;

@@ -8,6 +8,8 @@ const MAX_LINE: usize = 16 << 10;
 const ERROR: &str = "Error: ";
 /// Buildah's warning is left out, as it sees only one stage.
 pub(crate) const UNUSED: &str = "[Warning] one or more build args were not consumed:";
+/// Follows a step that the cache had.
+pub(crate) const CACHED: &str = " ---> Using cache\n";
 /// Parts of its messages about what it does not know, in lower case.
 const UNKNOWN: [&str; 5] = [
     "unknown flag",
@@ -90,7 +92,7 @@ impl Output {
             if self.cached.len() < crate::dockerfile::MAX_INSTRUCTIONS {
                 self.cached.push(id.trim().to_owned());
             }
-            texts.push(" ---> Using cache\n".to_owned());
+            texts.push(CACHED.to_owned());
         } else if let Some(id) = line.trim_end().strip_prefix("--> ").filter(|id| is_hex(id)) {
             texts.push(format!(" ---> {}\n", short_id(id)));
         } else if !is_about_storing(&line) && !line.starts_with(UNUSED) {

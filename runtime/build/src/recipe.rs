@@ -6,7 +6,7 @@ use crate::{
     dockerfile::{Action, CopyStep, Files, MountKind, RunStep, Source, Step, quote},
     error::{BuildError, IoContext},
     files,
-    output::Alias,
+    output::{Alias, CACHED},
     places::entries,
     stages::Stages,
 };
@@ -27,6 +27,8 @@ pub(crate) const PREPARED: &str = "prepared";
 #[derive(Default)]
 pub(crate) struct Recipe {
     pub(crate) lines: Vec<String>,
+    /// The instructions as the user has written them, one for each step.
+    pub(crate) steps: Vec<String>,
     pub(crate) flags: Vec<String>,
     /// The user's instructions for the lines that differ from them.
     pub(crate) aliases: Vec<Alias>,
@@ -72,6 +74,25 @@ impl Recipe {
             self.aliases.push(Alias { internal: line.clone(), shown: shown.to_owned() });
         }
         self.lines.push(line);
+        self.steps.push(shown.to_owned());
+    }
+
+    /// Whether an `ADD` has a source that is, or may become, an address.
+    pub(crate) fn may_download(&self) -> bool {
+        let is_remote = |line: &String| ["://", "git@", "$"].iter().any(|sign| line.contains(sign));
+        self.lines.iter().filter(|line| line.starts_with("ADD ")).any(is_remote)
+    }
+
+    /// What the client sees if the cache has all steps.
+    pub(crate) fn cached_output(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (number, step) in (1..).zip(&self.steps) {
+            lines.push(format!("{}Step {number}/{} : {step}\n", self.prefix, self.steps.len()));
+            if number > 1 {
+                lines.push(CACHED.to_owned());
+            }
+        }
+        lines
     }
 
     /// Buildah finds a step in its cache by its text. So the text gets a digest of all its input.

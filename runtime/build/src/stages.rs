@@ -13,9 +13,10 @@ use crate::{
     follow::{follow, say},
     interposer::Interposer,
     job::Build,
-    output::{Alias, Output, UNUSED},
+    output::{Alias, Output},
     places::{Places, remove},
     recipe::{PREPARED, Recipe},
+    results::Outcome,
     sandbox::{Network, Sandbox},
     secrets::SecretFiles,
 };
@@ -56,6 +57,10 @@ pub(crate) struct Stages<'a> {
     pub(crate) built: BTreeMap<usize, Built>,
     /// Ids of the cache's images that the build has needed so far.
     pub(crate) used: &'a mut Vec<String>,
+    /// The output so far, had all steps come from the cache.
+    pub(crate) cached_output: Vec<String>,
+    /// Whether a step may read something besides the contexts and the bases, which Buildah must check.
+    pub(crate) has_other_inputs: bool,
 }
 
 /// The result of a stage.
@@ -70,23 +75,15 @@ struct Configuration {
 }
 
 impl Stages<'_> {
-    /// Returns the result of the target.
-    pub(crate) async fn build_all(mut self) -> Result<Built, BuildError> {
+    pub(crate) async fn build_all(&mut self) -> Result<Outcome, BuildError> {
         for (number, stage) in &self.build.context.dockerfile.stages {
             let built = self.build_stage(stage).await?;
             tracing::debug!(stage = number, image = built.id, "a stage is built");
             self.built.insert(*number, built);
         }
-        let Context { dockerfile, options, .. } = &self.build.context;
-        let unused = options.arguments.keys().map(String::as_str).filter(|name| {
-            // Proxies apply without `ARG`.
-            !dockerfile.declared.contains(*name) && !name.to_ascii_lowercase().ends_with("_proxy")
-        });
-        let unused = Vec::from_iter(unused).join(" ");
-        if !unused.is_empty() {
-            say(&self.build.output, vec![format!("{UNUSED} [{unused}]\n")]).await;
-        }
-        Ok(self.built.into_values().next_back().expect("the target is always needed"))
+        let (_, target) = self.built.pop_last().expect("the target is always needed");
+        let cached_output = std::mem::take(&mut self.cached_output);
+        Ok(Outcome { target, used: self.used.clone(), cached_output })
     }
 
     pub(crate) fn directory(&self) -> &Path {
@@ -105,6 +102,7 @@ impl Stages<'_> {
     async fn build_stage(&mut self, stage: &Stage) -> Result<Built, BuildError> {
         let dockerfile = &self.build.context.dockerfile;
         let base = self.settings(stage.base)?;
+        self.has_other_inputs |= base.on_build.iter().flatten().next().is_some();
         let parent = match stage.base {
             Source::Stage(number) => Some(self.built[&number].inherited.clone()),
             _ => None,
@@ -172,6 +170,8 @@ impl Stages<'_> {
     pub(crate) async fn run_buildah(&mut self, recipe: Recipe) -> Result<String, BuildError> {
         let Build { context, output: client, .. } = self.build;
         let directory = &context.directory.path;
+        self.has_other_inputs |= recipe.may_download();
+        self.cached_output.extend(recipe.cached_output());
         let file = directory.join("Dockerfile");
         fs::write(&file, recipe.lines.join("\n") + "\n").at("write", &file)?;
         let mut command = self.command().await?;

@@ -192,6 +192,33 @@ async fn the_same_sources_give_the_same_image_and_a_change_only_its_layer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_unchanged_build_follows_the_cache_through_new_arguments_rebuilds_and_pruning() {
+    let node = Node::new(1 << 30, None).await;
+    let dockerfile = "FROM base\nARG WORD\nRUN head -c 16 /dev/urandom >/made\n";
+    let build = async |word: &str, no_cache| {
+        let arguments = [("WORD".into(), word.into())].into();
+        let options = Options { arguments, no_cache, ..app() };
+        let files = tar(&[("Dockerfile", dockerfile)], 0);
+        let (id, output) = node.run(files, options, Secrets::default()).await;
+        (id.expect(&output), output)
+    };
+    let (first, _) = build("a", false).await;
+    let steps = "Step 1/3 : FROM base\nStep 2/3 : ARG WORD\n ---> Using cache\n\
+        Step 3/3 : RUN head -c 16 /dev/urandom >/made\n ---> Using cache\n";
+    assert_eq!(build("a", false).await, (first.clone(), steps.to_owned()));
+    assert_ne!(build("b", false).await.0, first);
+
+    build("a", true).await;
+    let (rebuilt, output) = build("a", false).await;
+    assert_ne!(output, steps, "Buildah must choose between the old step and the new one");
+
+    node.settle().await;
+    node.builder.prune(Prune::default()).await.unwrap();
+    assert_ne!(build("a", false).await.0, rebuilt);
+    node.settle().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_secret_is_in_memory_and_in_no_file_afterwards() {
     let node = Node::new(1 << 30, None).await;
     let header = STANDARD.encode(json!({ "key": STANDARD.encode("hunter\0two") }).to_string());
