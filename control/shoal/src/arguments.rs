@@ -166,6 +166,10 @@ pub(crate) struct DaemonArguments {
     /// code. The ring library then encrypts all packets, and latency increases
     #[arg(long)]
     pub(crate) overlay_without_lane: bool,
+    /// Keep the host's congestion control for all TCP connections. By default, those of containers and of Shoal switch
+    /// from CUBIC to BBR if their round trip is 5 ms or more
+    #[arg(long)]
+    pub(crate) without_bbr: bool,
     /// Attach an XDP program to the uplink: it drops malformed and spoofed packets early, and sends traffic of services
     /// with label shoal.lb.transport=direct between nodes without the tunnel
     #[arg(long)]
@@ -474,6 +478,9 @@ pub(crate) struct NetCommand {
     /// Do not encrypt short packets in eBPF
     #[arg(long)]
     without_lane: bool,
+    /// Keep the host's congestion control
+    #[arg(long)]
+    without_bbr: bool,
     /// Take over from the process that listens on the socket, without interrupting traffic
     #[arg(long)]
     replace: bool,
@@ -497,6 +504,7 @@ impl From<NetCommand> for NetArguments {
             without_offloads: command.without_offloads,
             without_polling: command.without_polling,
             without_lane: command.without_lane,
+            without_bbr: command.without_bbr,
             replace: command.replace,
         }
     }

@@ -19,9 +19,8 @@ use engine::Engine;
 use node::Node;
 use rustix::fs::{FlockOperation, flock};
 use shoal_api::serve_each;
-use shoal_common::boxed;
+use shoal_common::{boxed, congestion};
 use shoal_lb::FlowSettings;
-use shoal_net::{CipherChoice, EngineChoice, Offload};
 use shoal_network::{HostFirewall, NodePlaneConfig};
 use shoal_volumes::PluginDirectories;
 use std::{
@@ -92,6 +91,12 @@ fn claim_host(arguments: &DaemonArguments) -> Result<Claim> {
     let firewall = installation::host_firewall(arguments.host_firewall, &arguments.data_root);
     let rotates_logs = installation::rotates_logs(&arguments.data_root);
     memory::withstand_pressure();
+    if !arguments.without_bbr {
+        match congestion::load_bbr() {
+            Ok(()) => congestion::enable(),
+            Err(error) => tracing::info!(%error, "this kernel has no BBR for distant connections"),
+        }
+    }
     Ok(Claim { _lock: lock, group, access, firewall, rotates_logs })
 }
 
@@ -113,13 +118,8 @@ pub(crate) fn plane_config(
             forbids_link_local: arguments.allow_link_local == Some(false),
         },
         cgroup: cgroup.join(&arguments.cgroup_parent),
-        net_program: net_program(
-            arguments.overlay_engine,
-            arguments.overlay_cipher,
-            &arguments.overlay_without_offloads,
-            arguments.overlay_without_polling,
-            arguments.overlay_without_lane,
-        ),
+        uses_bbr: !arguments.without_bbr,
+        net_program: net_program(arguments),
         resolvers: arguments
             .containers
             .dns
@@ -138,21 +138,17 @@ pub(crate) fn plane_config(
 }
 
 /// Program and first arguments of the `shoal net` process.
-fn net_program(
-    engine: EngineChoice,
-    cipher: CipherChoice,
-    without_offloads: &[Offload],
-    without_polling: bool,
-    without_lane: bool,
-) -> Vec<OsString> {
-    let (engine, cipher) = (engine.to_string(), cipher.to_string());
+fn net_program(arguments: &DaemonArguments) -> Vec<OsString> {
+    let engine = arguments.overlay_engine.to_string();
+    let cipher = arguments.overlay_cipher.to_string();
     let program = ["/proc/self/exe", "net", "--engine", &engine, "--cipher", &cipher];
     let mut program = program.map(OsString::from).to_vec();
-    for offload in without_offloads {
+    for offload in &arguments.overlay_without_offloads {
         program.extend(["--without-offload".into(), offload.to_string().into()]);
     }
-    program.extend(without_polling.then(|| "--without-polling".into()));
-    program.extend(without_lane.then(|| "--without-lane".into()));
+    program.extend(arguments.overlay_without_polling.then(|| "--without-polling".into()));
+    program.extend(arguments.overlay_without_lane.then(|| "--without-lane".into()));
+    program.extend(arguments.without_bbr.then(|| "--without-bbr".into()));
     program
 }
 

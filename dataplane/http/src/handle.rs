@@ -58,6 +58,8 @@ pub struct Launch {
     pub is_mesh: bool,
     /// Whether its reports have spans.
     pub wants_spans: bool,
+    /// Whether its distant connections switch to BBR.
+    pub uses_bbr: bool,
     /// Gets what it counts, while [`Proxy::run`] runs.
     pub traffic: Option<broadcast::Sender<Arc<Traffic>>>,
 }
@@ -114,6 +116,7 @@ impl Launch {
             name_server: self.name_server,
             is_mesh: self.is_mesh,
             wants_spans: self.wants_spans,
+            uses_bbr: self.uses_bbr,
         })?;
         Ok([&self.arguments[..], &["--config".into(), config.into()]].concat())
     }

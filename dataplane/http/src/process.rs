@@ -90,6 +90,9 @@ pub fn serve_with(config: &str, tuning: Tuning) -> ExitCode {
 
 fn run(config: &str, mut tuning: Tuning) -> Result<(), StartError> {
     let config: Config = serde_json::from_str(config).map_err(to("read --config"))?;
+    if config.uses_bbr {
+        shoal_common::congestion::enable();
+    }
     let root = shoal_confine::empty_directory(config.socket.parent().unwrap_or(&config.socket));
     let mut root = root.map_err(to("make an empty directory"))?;
     let mut keeper: Option<&'static Keeper> = None;

@@ -24,6 +24,8 @@ pub(crate) struct Config {
     pub(crate) is_mesh: bool,
     #[serde(default)]
     pub(crate) wants_spans: bool,
+    #[serde(default)]
+    pub(crate) uses_bbr: bool,
 }
 
 /// Where a new process listens. The daemon renames the socket when that process is in charge.

@@ -95,6 +95,7 @@ pub(crate) async fn serve(
     mut seat: Seat,
 ) {
     let Ok(stream) = TcpStream::from_std(stream) else { return };
+    shoal_common::congestion::suit_path(&stream);
     let mut arrival = Arrival {
         worker,
         address,

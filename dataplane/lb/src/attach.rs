@@ -25,7 +25,7 @@ use std::{
 };
 
 /// Programs attached to the control group.
-pub(crate) const AT_CGROUP: [&str; 10] = [
+pub(crate) const AT_CGROUP: [&str; 12] = [
     "vip_connect4",
     "vip_connect6",
     "vip_sendmsg4",
@@ -36,7 +36,13 @@ pub(crate) const AT_CGROUP: [&str; 10] = [
     "vip_getpeername6",
     "vip_release",
     "tcp_notices",
+    // After `tcp_notices`, which replaces the callbacks that a socket has requested.
+    TCP_DISTANCE,
+    TCP_CHOICE,
 ];
+/// Programs that switch distant connections to BBR, unless the application has chosen.
+pub(crate) const TCP_DISTANCE: &str = "tcp_distance";
+pub(crate) const TCP_CHOICE: &str = "tcp_choice";
 /// Program on the host's end of each container's veth pair.
 pub(crate) const FROM_CONTAINER: &str = "from_container";
 /// Program on the overlay device.
@@ -131,10 +137,15 @@ pub(crate) fn at_cgroup(
     dir: &Path,
     path: &Path,
     cgroup: &File,
+    uses_bbr: bool,
 ) -> Result<(), LbError> {
     let id = cgroup.metadata().map_err(crate::bpffs::failed("look at", path))?.ino();
     for name in AT_CGROUP {
         let pin = dir.join(format!("link-{name}"));
+        if !uses_bbr && [TCP_DISTANCE, TCP_CHOICE].contains(&name) {
+            unpin_link(&pin)?;
+            continue;
+        }
         if replace(programs, name, &pin, |target| target == Target::Cgroup(id))? {
             continue;
         }
@@ -142,6 +153,7 @@ pub(crate) fn at_cgroup(
         // A link always allows other programs on the same group and on groups below it. The kernel
         // accepts no flag for that, hence "single".
         let mode = CgroupAttachMode::Single;
+        let failed = failed(name, path.display().to_string());
         let attached = match programs.get(name)? {
             Program::CgroupSockAddr(p) => {
                 p.attach(cgroup, mode).and_then(|link| Ok(FdLink::try_from(p.take_link(link)?)))
@@ -149,12 +161,18 @@ pub(crate) fn at_cgroup(
             Program::CgroupSock(p) => {
                 p.attach(cgroup, mode).and_then(|link| Ok(FdLink::try_from(p.take_link(link)?)))
             }
+            // aya cannot pin a link of this kind.
+            Program::CgroupSockopt(p) => {
+                let program = p.fd().map_err(|e| failed(Box::new(e)))?;
+                kernel::attach_to_setsockopt(program.as_fd(), cgroup.as_fd(), &pin)
+                    .map_err(|e| failed(Box::new(e)))?;
+                continue;
+            }
             Program::SockOps(p) => {
                 p.attach(cgroup, mode).and_then(|link| Ok(FdLink::try_from(p.take_link(link)?)))
             }
             _ => Err(ProgramError::UnexpectedProgramType),
         };
-        let failed = failed(name, path.display().to_string());
         let link = match attached {
             Err(e) => return Err(failed(Box::new(e))),
             Ok(Err(e)) => return Err(failed(Box::new(e))),

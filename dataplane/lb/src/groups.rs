@@ -121,6 +121,7 @@ fn load_all(waiting: Vec<(&'static str, &mut Program)>) -> Result<(), LbError> {
             let loaded = match program {
                 Program::CgroupSockAddr(p) => p.load(),
                 Program::CgroupSock(p) => p.load(),
+                Program::CgroupSockopt(p) => p.load(),
                 Program::SockOps(p) => p.load(),
                 Program::SchedClassifier(p) => p.load(),
                 _ => Err(ProgramError::UnexpectedProgramType),

@@ -12,6 +12,8 @@ use std::{
     thread,
 };
 
+/// `BPF_OBJ_PIN`.
+const OBJ_PIN: libc::c_long = 6;
 /// `BPF_OBJ_GET`.
 const OBJ_GET: libc::c_long = 7;
 /// `BPF_OBJ_GET_INFO_BY_FD`.
@@ -22,10 +24,14 @@ const MAP_LOOKUP_AND_DELETE: libc::c_long = 21;
 pub(crate) const MAP_LOOKUP_BATCH: libc::c_long = 24;
 /// `BPF_MAP_UPDATE_BATCH`.
 const MAP_UPDATE_BATCH: libc::c_long = 26;
+/// `BPF_LINK_CREATE`.
+const LINK_CREATE: libc::c_long = 28;
 /// `BPF_LINK_UPDATE`.
 const LINK_UPDATE: libc::c_long = 29;
 /// `BPF_LINK_DETACH`.
 const LINK_DETACH: libc::c_long = 34;
+/// `BPF_CGROUP_SETSOCKOPT`.
+const CGROUP_SETSOCKOPT: u32 = 22;
 /// `BPF_LINK_TYPE_CGROUP`.
 const LINK_CGROUP: u32 = 3;
 /// `BPF_LINK_TYPE_XDP`.
@@ -72,6 +78,39 @@ pub(crate) fn pinned(path: &Path) -> io::Result<OwnedFd> {
     let fd = unsafe { bpf(OBJ_GET, &attr) }?;
     // SAFETY: the call has just made this descriptor, which has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
+}
+
+/// Attaches a program to a control group's `setsockopt()` calls, and pins the link.
+pub(crate) fn attach_to_setsockopt(
+    program: BorrowedFd<'_>,
+    cgroup: BorrowedFd<'_>,
+    pin: &Path,
+) -> io::Result<()> {
+    #[repr(C)]
+    struct Create {
+        program: u32,
+        target: u32,
+        hook: u32,
+        flags: u32,
+    }
+    #[repr(C)]
+    struct Pin {
+        path: u64,
+        fd: u32,
+        flags: u32,
+    }
+    let create = Create {
+        program: program.as_raw_fd() as u32,
+        target: cgroup.as_raw_fd() as u32,
+        hook: CGROUP_SETSOCKOPT,
+        flags: 0,
+    };
+    // SAFETY: `create` has the layout of this command, and the new descriptor has no other owner.
+    let link = unsafe { OwnedFd::from_raw_fd(bpf(LINK_CREATE, &create)?) };
+    let path = CString::new(pin.as_os_str().as_bytes())?;
+    let attr = Pin { path: path.as_ptr() as u64, fd: link.as_raw_fd() as u32, flags: 0 };
+    // SAFETY: `attr` has the layout of this command, and `path` outlives the call.
+    unsafe { bpf(OBJ_PIN, &attr) }.map(drop)
 }
 
 /// Reads the target of a link.

@@ -49,6 +49,8 @@ pub struct LbConfig {
     /// The connection table. If its size differs from the pinned one's, connections are moved
     /// ([`Lb::plan_resize`]).
     pub flows: FlowSettings,
+    /// Whether distant TCP connections of those processes switch to BBR.
+    pub uses_bbr: bool,
 }
 
 /// The load balancer. Programs and maps continue to work after it is dropped.
@@ -68,6 +70,7 @@ pub struct Lb {
     has_large_tables: bool,
     machine: Machine,
     cgroup: PathBuf,
+    uses_bbr: bool,
     maps: Maps,
     hook: Hook,
     dir: PathBuf,
@@ -179,7 +182,7 @@ impl Lb {
         let plain = PlainMaps::take(&ebpf)?;
         catch_up(&replaced)?;
         if groups.contains(&ProgramGroup::Containers) {
-            attach::at_cgroup(&mut programs, &dir, &config.cgroup, &cgroup)?;
+            attach::at_cgroup(&mut programs, &dir, &config.cgroup, &cgroup, config.uses_bbr)?;
         }
         attach::adopt_attachments(&mut programs, &dir)?;
         catch_up(&replaced)?;
@@ -201,6 +204,7 @@ impl Lb {
             has_large_tables: false,
             machine,
             cgroup: config.cgroup.clone(),
+            uses_bbr: config.uses_bbr,
             maps,
             hook,
             dir,

@@ -3,7 +3,7 @@
 //! be updated for that time.
 use crate::{
     LbError,
-    attach::is_attachment,
+    attach::{TCP_CHOICE, TCP_DISTANCE, is_attachment},
     bpffs::{failed, pins, unpin},
     flows::Step,
     groups::{Groups, ProgramGroup, program},
@@ -13,8 +13,8 @@ use crate::{
 use aya::{
     Ebpf,
     programs::{
-        CgroupSock, CgroupSockAddr, CgroupSockAddrAttachType, CgroupSockAttachType, Program,
-        ProgramError, SchedClassifier, SockOps,
+        CgroupSock, CgroupSockAddr, CgroupSockAddrAttachType, CgroupSockAttachType, CgroupSockopt,
+        CgroupSockoptAttachType, Program, ProgramError, SchedClassifier, SockOps,
     },
 };
 use shoal_maps::mix;
@@ -133,7 +133,11 @@ fn open(name: &str, path: &Path) -> Result<Program, ProgramError> {
             let release = CgroupSockAttachType::SockRelease;
             return CgroupSock::from_pin(path, release).map(Program::CgroupSock);
         }
-        "tcp_notices" => return SockOps::from_pin(path).map(Program::SockOps),
+        TCP_CHOICE => {
+            let set = CgroupSockoptAttachType::Set;
+            return CgroupSockopt::from_pin(path, set).map(Program::CgroupSockopt);
+        }
+        "tcp_notices" | TCP_DISTANCE => return SockOps::from_pin(path).map(Program::SockOps),
         _ => return SchedClassifier::from_pin(path).map(Program::SchedClassifier),
     };
     CgroupSockAddr::from_pin(path, at).map(Program::CgroupSockAddr)

@@ -84,6 +84,8 @@ pub struct NetArguments {
     pub without_polling: bool,
     /// Whether these threads carry all packets, and eBPF programs encrypt none.
     pub without_lane: bool,
+    /// Whether distant TLS paths keep the host's congestion control.
+    pub without_bbr: bool,
     /// Take over from the process that listens at the socket, if there is one.
     pub replace: bool,
 }
@@ -175,6 +177,9 @@ pub(crate) struct Applied {
 /// # Errors
 /// When it cannot start.
 pub fn run(arguments: NetArguments) -> Result<(), NetError> {
+    if !arguments.without_bbr {
+        shoal_common::congestion::enable();
+    }
     let _kept = confinement::enter(&arguments)?;
     let runtime = tokio::runtime::Runtime::new().map_err(NetError::Runtime)?;
     let result = runtime.block_on(serve(arguments));

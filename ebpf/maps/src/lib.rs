@@ -102,7 +102,9 @@ pub use tail_calls::{
     ANSWER, AnswerKind, EGRESS, FLOOD, FROM_PLAIN, GROUP, ICMP_CONTAINER, ICMP_OVERLAY,
     ICMP_UPLINK, MAX_PROGRAMS, MESH, NO_ENDPOINT, SEGMENT, SERVICE, TO_PLAIN,
 };
-pub use tcp::{HANDSHAKE_BUCKETS, HANDSHAKE_FIRST, MAX_TCP_STATS, TcpKey, TcpSide, TcpStats};
+pub use tcp::{
+    DISTANT_US, HANDSHAKE_BUCKETS, HANDSHAKE_FIRST, MAX_TCP_STATS, TcpKey, TcpSide, TcpStats,
+};
 pub use workers::{
     MAX_WORKERS, peer_of_index, session_index, worker_byte_offset, worker_hash, worker_of_index,
 };

@@ -7,7 +7,7 @@ use std::{
     process::{self, Command},
 };
 
-use aya::programs::{CgroupSock, CgroupSockAddr, SockOps, links::CgroupAttachMode};
+use aya::programs::{CgroupSock, CgroupSockAddr, CgroupSockopt, SockOps, links::CgroupAttachMode};
 
 use crate::{Lease, Tables, ip, isolated, system};
 
@@ -128,6 +128,8 @@ fn attach(tables: &mut Tables, group: &Path) -> Vec<Box<dyn Any>> {
     }
     attach!(CgroupSock, "vip_release");
     attach!(SockOps, "tcp_notices");
+    attach!(SockOps, "tcp_distance");
+    attach!(CgroupSockopt, "tcp_choice");
     links
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | cgroup, socket calls | `vip_connect4` … `vip_release` | [`sockets`] |
 //! | cgroup, TCP callbacks | `tcp_notices` | [`tcp`] |
+//! | cgroup, TCP callbacks and `setsockopt()` | `tcp_distance`, `tcp_choice` | [`congestion`] |
 //! | tcx ingress, host side of each container's veth | `from_container` | [`container`] |
 //! | tcx ingress, `shoal0` (no link header) | `from_overlay` | [`overlay`] |
 //! | tcx ingress, uplinks | `from_uplink` | [`uplink`] |
@@ -31,6 +32,7 @@ mod canaries;
 mod choice;
 mod client_lists;
 mod clients;
+mod congestion;
 mod container;
 mod counters;
 mod deliver;
@@ -84,8 +86,8 @@ mod watch;
 
 use aya_ebpf::{
     bindings::{TC_ACT_SHOT, TC_ACT_UNSPEC},
-    macros::{cgroup_sock, cgroup_sock_addr, classifier, sock_ops},
-    programs::{SockAddrContext, SockContext, SockOpsContext, TcContext},
+    macros::{cgroup_sock, cgroup_sock_addr, cgroup_sockopt, classifier, sock_ops},
+    programs::{SockAddrContext, SockContext, SockOpsContext, SockoptContext, TcContext},
 };
 use shoal_maps::{DropReason, EventHook};
 use sockets::{Family, connect, peer, release, udp};
@@ -311,6 +313,20 @@ pub fn vip_release(ctx: SockContext) -> i32 {
 #[sock_ops]
 pub fn tcp_notices(ctx: SockOpsContext) -> u32 {
     tcp::handle(&ctx)
+}
+
+/// The same callbacks, after [`tcp_notices`].
+#[sock_ops]
+pub fn tcp_distance(ctx: SockOpsContext) -> u32 {
+    congestion::handle(&ctx);
+    tcp::CONTINUE
+}
+
+/// `setsockopt()`.
+#[cgroup_sockopt(setsockopt)]
+pub fn tcp_choice(ctx: SockoptContext) -> i32 {
+    congestion::note_choice(&ctx);
+    tcp::CONTINUE as i32
 }
 
 #[panic_handler]

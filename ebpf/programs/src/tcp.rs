@@ -32,7 +32,7 @@ const AF_INET: u32 = 2;
 const SYN_SENT: u32 = 2;
 const CLOSE: u32 = 7;
 /// The program's result in every case: the kernel continues as without it.
-const CONTINUE: u32 = 1;
+pub(crate) const CONTINUE: u32 = 1;
 
 #[map]
 static TCP_STATS: PerCpuHashMap<TcpKey, TcpStats> =

@@ -1,11 +1,13 @@
 //! Functions for all other crates: replacing whole files, texts of errors with their causes,
 //! durations, sizes, booleans, short ids, clean paths, the keys that detach a client from a terminal,
 //! tasks that panic or fail again and again, verifiers for TLS, deleting deep directories,
-//! messages about huge values, the table of mounts, JSON state files, back-off, and HTTP/1 on an
-//! open stream.
+//! messages about huge values, the table of mounts, JSON state files, back-off, the round trip and
+//! congestion control of TCP connections, and HTTP/1 on an open stream.
 
 mod backoff;
 mod booleans;
+#[cfg(target_os = "linux")]
+pub mod congestion;
 mod detach;
 pub mod durations;
 pub mod effort;
@@ -24,6 +26,8 @@ mod panics;
 mod paths;
 pub mod programs;
 mod repeated_errors;
+#[cfg(target_os = "linux")]
+mod round_trip;
 mod sizes;
 mod supervised;
 mod tasks;
@@ -48,6 +52,8 @@ pub use mounts::{MountEntry, Mounts, unmount_below};
 pub use panics::has_panicked;
 pub use paths::clean_path;
 pub use repeated_errors::RepeatedErrors;
+#[cfg(target_os = "linux")]
+pub use round_trip::round_trip;
 pub use shoal_boxed::boxed;
 pub use sizes::parse_size;
 pub use supervised::supervised;

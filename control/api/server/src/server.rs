@@ -85,6 +85,7 @@ impl Listener {
                 if let Err(e) = socket.set_nodelay(true) {
                     tracing::debug!(error = %e, "TCP_NODELAY refused");
                 }
+                shoal_common::congestion::suit_path(&socket);
                 Ok(Socket::Tcp(socket))
             }
         }

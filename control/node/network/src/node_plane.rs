@@ -64,6 +64,8 @@ pub struct NodePlaneConfig {
     pub edge: crate::EdgeConfig,
     /// cgroup v2 directory that contains all containers.
     pub cgroup: PathBuf,
+    /// Whether distant TCP connections of containers and proxies switch to BBR.
+    pub uses_bbr: bool,
     /// Program and first arguments of the `shoal net` process.
     pub net_program: Vec<OsString>,
     /// Resolvers for names outside the cluster. If empty, the host's own are used and followed.
@@ -276,6 +278,7 @@ impl NodePlane {
     fn allow_proxies(&self, plane: &Plane) {
         let mut proxy = launch(&self.config.exec_root, self.config.net_program.first());
         proxy.spool = Some(self.config.data_root.join("http-bodies"));
+        proxy.uses_bbr = self.config.uses_bbr;
         plane.set_proxy_launch(proxy);
     }
 
@@ -444,8 +447,8 @@ impl NodePlane {
     }
 
     fn lb_config(&self) -> LbConfig {
-        let NodePlaneConfig { bpf_root, cgroup, flows, .. } = self.config.clone();
-        LbConfig { bpf_root, cgroup, flows }
+        let NodePlaneConfig { bpf_root, cgroup, flows, uses_bbr, .. } = self.config.clone();
+        LbConfig { bpf_root, cgroup, flows, uses_bbr }
     }
 
     /// Where the daemon serves, by IP protocol number.

@@ -6,7 +6,6 @@ mod client;
 mod dialer;
 mod listener;
 mod preamble;
-mod round_trip;
 mod server;
 mod switchboard;
 mod ticket;

@@ -60,6 +60,7 @@ pub(crate) fn launch(directory: &Path, address: IpAddr) -> Launch {
         name_server: SocketAddr::new(address, 18053),
         is_mesh: false,
         wants_spans: false,
+        uses_bbr: true,
         traffic: None,
     }
 }

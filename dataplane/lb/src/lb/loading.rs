@@ -90,7 +90,7 @@ impl Lb {
         self.programs.adopt(&self.dir, self.stamp, &plan.groups)?;
         if plan.groups.contains(&ProgramGroup::Containers) {
             let cgroup = bpffs::open_cgroup(&self.cgroup)?;
-            attach::at_cgroup(&mut self.programs, &self.dir, &self.cgroup, &cgroup)?;
+            attach::at_cgroup(&mut self.programs, &self.dir, &self.cgroup, &cgroup, self.uses_bbr)?;
         }
         self.groups.extend(plan.groups);
         Ok(())

@@ -50,7 +50,7 @@ impl Lb {
         self.programs.adopt(&self.dir, self.stamp, &self.groups)?;
         catch_up(&replaced)?;
         if self.groups.contains(&ProgramGroup::Containers) {
-            attach::at_cgroup(&mut self.programs, &self.dir, &self.cgroup, &cgroup)?;
+            attach::at_cgroup(&mut self.programs, &self.dir, &self.cgroup, &cgroup, self.uses_bbr)?;
         }
         attach::adopt_attachments(&mut self.programs, &self.dir)?;
         catch_up(&replaced)?;

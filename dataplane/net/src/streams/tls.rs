@@ -32,12 +32,14 @@ pub(super) async fn connect(stream: TcpStream) -> io::Result<client::TlsStream<T
         .with_no_client_auth();
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     stream.set_nodelay(true)?;
+    shoal_common::congestion::suit_path(&stream);
     TlsConnector::from(Arc::new(config)).connect(stream.peer_addr()?.ip().into(), stream).await
 }
 
 pub(super) async fn accept(stream: TcpStream) -> io::Result<server::TlsStream<TcpStream>> {
     static ACCEPTOR: OnceCell<TlsAcceptor> = OnceCell::const_new();
     stream.set_nodelay(true)?;
+    shoal_common::congestion::suit_path(&stream);
     ACCEPTOR.get_or_try_init(|| async { acceptor() }).await?.accept(stream).await
 }
 

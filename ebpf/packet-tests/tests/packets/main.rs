@@ -3,6 +3,7 @@ mod by_address;
 mod choice;
 mod clients;
 mod complete_sum;
+mod congestion;
 mod connections;
 mod destinations;
 mod direct;

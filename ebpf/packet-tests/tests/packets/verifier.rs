@@ -15,6 +15,7 @@ fn every_program_is_accepted_by_the_verifier() {
             Program::SchedClassifier(program) => program.load(),
             Program::CgroupSockAddr(program) => program.load(),
             Program::CgroupSock(program) => program.load(),
+            Program::CgroupSockopt(program) => program.load(),
             Program::SockOps(program) => program.load(),
             _ => panic!("{name} is of no known type"),
         };
@@ -50,6 +51,8 @@ fn every_program_is_accepted_by_the_verifier() {
             "no_endpoint",
             "segment",
             "service",
+            "tcp_choice",
+            "tcp_distance",
             "tcp_notices",
             "to_cluster",
             "to_link",

@@ -204,6 +204,7 @@ impl Ground {
             name_server: (Ipv4Addr::LOCALHOST, 53).into(),
             is_mesh: false,
             wants_spans: false,
+            uses_bbr: true,
             traffic: None,
         });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

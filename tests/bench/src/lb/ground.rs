@@ -41,6 +41,7 @@ impl Ground {
                 let directory = env::temp_dir().join(format!("shoal-bench-{}", id()));
                 let cgroup = cgroup_root().context("no cgroup v2 file system is mounted")?;
                 let config = LbConfig {
+                    uses_bbr: true,
                     bpf_root: directory.join("bpf"),
                     cgroup: cgroup.join(format!("shoal-bench-{}", id())),
                     flows: shoal_lb::FlowSettings::default(),

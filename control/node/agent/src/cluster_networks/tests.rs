@@ -17,6 +17,7 @@ fn certificate() -> NodeCertificate {
 #[tokio::test]
 async fn a_manager_that_does_not_answer_holds_up_only_the_search_for_a_network() {
     let plane = NodePlane::new(NodePlaneConfig {
+        uses_bbr: false,
         data_root: "/nowhere".into(),
         exec_root: "/nowhere".into(),
         bpf_root: "/nowhere".into(),

@@ -94,6 +94,7 @@ pub(crate) fn launch(exec_root: &Path, program: Option<&OsString>) -> Launch {
         name_server: NAME_SERVER,
         is_mesh: false,
         wants_spans: false,
+        uses_bbr: false,
         traffic: None,
     }
 }

@@ -125,6 +125,7 @@ struct PendingConnection {
 impl PendingConnection {
     async fn handshake(self, tcp: TcpStream) -> io::Result<()> {
         tcp.set_nodelay(true)?;
+        shoal_common::congestion::suit_path(&tcp);
         // Only a client that has sent something gets the time that an overloaded node needs.
         match timeout(CONNECT_TIMEOUT, preamble::peek(&tcp)).await?? {
             Protocol::Grpc => {}

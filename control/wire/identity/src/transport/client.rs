@@ -1,8 +1,6 @@
 //! Connections to managers and other nodes.
 
-use super::{
-    CONNECT_TIMEOUT, CONNECTION_WINDOW, Destination, STREAM_WINDOW, chain, round_trip::round_trip,
-};
+use super::{CONNECT_TIMEOUT, CONNECTION_WINDOW, Destination, STREAM_WINDOW, chain};
 use crate::{IdentityError, RootCertificate, RootDigest, tls::unverified_client_config};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, pki_types::ServerName};
@@ -188,7 +186,8 @@ async fn dial(
             .http2_keep_alive_interval(CLIENT_KEEPALIVE)
             .keep_alive_timeout(keepalive_timeout + spare);
     }
-    let round_trip = round_trip(first.get_ref().0.get_ref()).unwrap_or(spare / SPARE_ROUND_TRIPS);
+    let round_trip =
+        shoal_common::round_trip(first.get_ref().0.get_ref()).unwrap_or(spare / SPARE_ROUND_TRIPS);
     let mut first = Some(first);
     endpoint
         .connect_with_connector(service_fn(move |_: Uri| {
@@ -247,6 +246,7 @@ async fn secure(
 ) -> io::Result<(TlsStream<BufReader<TcpStream>>, Duration)> {
     let spare = began.elapsed().min(MAX_ROUND_TRIP) * SPARE_ROUND_TRIPS;
     tcp.set_nodelay(true)?;
+    shoal_common::congestion::suit_path(&tcp);
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, LateHandshake);
     let name = ServerName::IpAddress(addr.ip().into());
     let handshake = connector.connect(name, BufReader::with_capacity(read_buffer, tcp));

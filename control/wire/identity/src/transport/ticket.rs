@@ -84,6 +84,7 @@ impl Rendezvous {
 pub(super) async fn splice(mut one: TcpStream, mut other: TcpStream) -> io::Result<()> {
     for tcp in [&one, &other] {
         tcp.set_nodelay(true)?;
+        shoal_common::congestion::suit_path(tcp);
         sockopt::set_socket_keepalive(tcp, true)?;
         sockopt::set_tcp_keepidle(tcp, KEEPALIVE)?;
         sockopt::set_tcp_keepintvl(tcp, KEEPALIVE)?;

@@ -81,6 +81,7 @@ pub fn bench_by(hook: Hook, name: &str, test: impl FnOnce(&Bench) + Send) {
             let cgroup = cgroup_root().expect("a cgroup v2 file system");
             let bench = Bench {
                 config: LbConfig {
+                    uses_bbr: true,
                     bpf_root: dir.path().join("bpf"),
                     cgroup: cgroup.join(format!("shoal-lb-{name}-{}", std::process::id())),
                     flows: FlowSettings::default(),

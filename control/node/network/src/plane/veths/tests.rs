@@ -66,6 +66,7 @@ fn plane(dir: &Path) -> Plane {
 pub(crate) fn plane_of(dir: &Path, node: PlaneNode) -> Plane {
     let paths = PlanePaths { netns: dir.join("netns"), endpoints: dir.join("endpoints") };
     let lb = LbConfig {
+        uses_bbr: true,
         bpf_root: dir.join("bpf"),
         cgroup: dir.join("cgroup"),
         flows: FlowSettings::default(),

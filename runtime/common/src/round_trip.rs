@@ -2,14 +2,21 @@
 //! has waited for a CPU.
 #![expect(unsafe_code, reason = "neither rustix nor socket2 reads TCP_INFO")]
 
-use std::{io, mem, os::fd::AsRawFd as _, time::Duration};
-use tokio::net::TcpStream;
+use std::{
+    io, mem,
+    os::fd::{AsFd, AsRawFd as _},
+    time::Duration,
+};
 
-pub(super) fn round_trip(tcp: &TcpStream) -> io::Result<Duration> {
+/// The shortest round trip of a connection so far.
+///
+/// # Errors
+/// If it is no TCP socket.
+pub fn round_trip(tcp: &impl AsFd) -> io::Result<Duration> {
     // SAFETY: it consists of integers.
     let mut info: libc::tcp_info = unsafe { mem::zeroed() };
     let mut length = libc::socklen_t::try_from(size_of_val(&info)).map_err(io::Error::other)?;
-    let (fd, into) = (tcp.as_raw_fd(), (&raw mut info).cast());
+    let (fd, into) = (tcp.as_fd().as_raw_fd(), (&raw mut info).cast());
     // SAFETY: the kernel writes at most `length` bytes.
     match unsafe { libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, into, &raw mut length) }
     {
@@ -42,6 +49,7 @@ impl Samples {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::net::TcpStream;
 
     #[test]
     fn one_delayed_packet_does_not_make_a_peer_distant() {
