@@ -11,6 +11,7 @@ mod pool;
 mod replay;
 mod search;
 mod session;
+mod windows;
 
 pub(crate) use departure::{Departure, Departures};
 pub(crate) use dialer::{Dialer, Host, Io, Sender, Target, tls_connector};

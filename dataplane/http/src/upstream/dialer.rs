@@ -1,5 +1,8 @@
 //! New connections to servers. One of HTTP/2 has a task, which ends with it.
-use super::{cbc, http1};
+use super::{
+    cbc, http1,
+    windows::{Window, Windows},
+};
 use crate::{
     body::Body,
     caller::{Bound, Caller},
@@ -13,7 +16,7 @@ use hickory_resolver::{
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, crypto::ring::default_provider, pki_types::ServerName};
-use shoal_common::tls::AnyServer;
+use shoal_common::{congestion, round_trip, tls::AnyServer};
 use shoal_routes::Scheme;
 use socket2::{SockRef, TcpKeepalive};
 use std::{
@@ -41,8 +44,6 @@ const NAME_LIFE: Duration = Duration::from_secs(5);
 const PROBE_AFTER: Duration = Duration::from_secs(30);
 /// Bytes of the head of a response of HTTP/2, and of a request's body that wait to be sent.
 const BUFFER: usize = 64 << 10;
-/// Bytes that a server may send ahead in one stream of HTTP/2.
-const STREAM_WINDOW: u32 = 128 << 10;
 /// The largest there is, so that a client that does not read delays no other one.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
@@ -117,7 +118,8 @@ impl fmt::Display for Target {
 
 pub(crate) enum Sender {
     Http1(Box<http1::Connection>),
-    Http2(http2::SendRequest<Body>),
+    /// With the window of its first stream.
+    Http2(http2::SendRequest<Body>, Window),
 }
 
 #[derive(Clone)]
@@ -136,6 +138,7 @@ pub(crate) struct Dialer {
     resolver: OnceCell<Option<TokioResolver>>,
     /// By whether it skips verification, and whether it offers only HTTP/1.1.
     tls: [[OnceCell<TlsConnector>; 2]; 2],
+    pub(super) windows: Windows,
 }
 
 impl Dialer {
@@ -145,6 +148,7 @@ impl Dialer {
             roots: shared.roots.clone(),
             resolver: OnceCell::new(),
             tls: Default::default(),
+            windows: Windows::default(),
         }
     }
 
@@ -178,6 +182,7 @@ impl Dialer {
         }
         let stream = result?;
         stream.set_nodelay(true)?;
+        congestion::suit_path(&stream);
         SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_AFTER))?;
         Ok(stream)
     }
@@ -193,6 +198,7 @@ impl Dialer {
             caller.map(|own| own.permit(Bound::Sockets).ok_or(io::ErrorKind::QuotaExceeded));
         let permit = permit.transpose()?;
         let stream = self.tcp(target, caller).await?;
+        let round_trip = round_trip(&stream)?;
         let (stream, is_http2): (Box<dyn Io>, _) = if target.is_tls() {
             let name = target.server_name()?;
             let connector = self.connector(target.skips_verification, needs_http1);
@@ -204,7 +210,8 @@ impl Dialer {
         };
         if is_http2 {
             let mut builder = http2::Builder::new(Local);
-            builder.initial_stream_window_size(STREAM_WINDOW);
+            let window = self.windows.for_path(round_trip);
+            builder.initial_stream_window_size(window.bytes);
             builder.initial_connection_window_size(CONNECTION_WINDOW);
             builder.max_header_list_size(BUFFER as u32).max_send_buf_size(BUFFER);
             let both = Box::pin(builder.handshake(TokioIo::new(stream))).await;
@@ -213,7 +220,7 @@ impl Dialer {
                 let _ = connection.await;
                 drop(permit);
             });
-            return Ok(Sender::Http2(sender));
+            return Ok(Sender::Http2(sender, window));
         }
         Ok(Sender::Http1(http1::Connection::new(stream, permit)))
     }

@@ -1,5 +1,8 @@
 //! One worker's connections to one server.
-use super::{Attempt, Failure, Io, Sender, Server, Target, http1, http2};
+use super::{
+    Attempt, Failure, Io, Sender, Server, Target, http1, http2,
+    windows::{Window, Windows},
+};
 use crate::{
     body::{Body, BodyError, Polled},
     caller::Caller,
@@ -61,6 +64,14 @@ pub(crate) struct Peer {
 struct Multiplexed {
     sender: RefCell<SendRequest<Body>>,
     used: Cell<Duration>,
+    /// Bytes that the server may send ahead in each stream.
+    window: u32,
+}
+
+/// One request's place on a connection of HTTP/2.
+struct Stream {
+    connection: Rc<Multiplexed>,
+    _window: Window,
 }
 
 impl Peer {
@@ -128,10 +139,24 @@ impl Peer {
         }
     }
 
-    fn free_stream(&self) -> Option<Rc<Multiplexed>> {
+    fn free_stream(&self, windows: &Windows) -> Option<Stream> {
         let mut shared = self.shared.borrow_mut();
         shared.retain(|connection| !connection.sender.borrow().is_closed());
-        shared.iter().find(|connection| Rc::strong_count(connection) <= MAX_STREAMS).cloned()
+        let mut free =
+            shared.iter().filter(|connection| Rc::strong_count(connection) <= MAX_STREAMS);
+        free.find_map(|connection| {
+            let window = windows.reserve(connection.window)?;
+            Some(Stream { connection: Rc::clone(connection), _window: window })
+        })
+    }
+
+    /// Wider connections come first, so that a narrow one becomes idle when the budget is free again.
+    fn share(&self, connection: Rc<Multiplexed>) {
+        if !self.is_retired() {
+            let mut shared = self.shared.borrow_mut();
+            let place = shared.partition_point(|other| other.window >= connection.window);
+            shared.insert(place, connection);
+        }
     }
 }
 
@@ -147,7 +172,7 @@ pub(crate) struct Lease {
 enum Connection {
     Own(Box<http1::Connection>),
     /// With the body of the response, when that has come.
-    Shared(Rc<Multiplexed>, Option<Incoming>),
+    Shared(Stream, Option<Incoming>),
 }
 
 impl Lease {
@@ -163,7 +188,8 @@ impl Lease {
     /// Takes an open connection, if there is one.
     pub(super) fn reuse(&mut self, needs_http1: bool, is_repeatable: bool) -> bool {
         let peer = self.own.as_ref().unwrap_or(&self.peer);
-        if !needs_http1 && let Some(shared) = peer.free_stream() {
+        let windows = &self.attempt.worker.dialer.windows;
+        if !needs_http1 && let Some(shared) = peer.free_stream(windows) {
             self.connection = Some(Connection::Shared(shared, None));
         } else if needs_http1 || self.peer.target.scheme != Scheme::H2c {
             let mut idle = peer.idle.borrow_mut();
@@ -184,22 +210,21 @@ impl Lease {
             let mut _turn = None;
             if peer.target.scheme == Scheme::H2c && !needs_http1 {
                 _turn = Some(peer.opening.lock().await);
-                if let Some(shared) = peer.free_stream() {
+                if let Some(shared) = peer.free_stream(&worker.dialer.windows) {
                     return Ok(Connection::Shared(shared, None));
                 }
             }
             io::Result::Ok(
                 match worker.dialer.http(&peer.target, needs_http1, peer.caller.as_ref()).await? {
                     Sender::Http1(own) => Connection::Own(own),
-                    Sender::Http2(sender) => {
-                        let shared = Rc::new(Multiplexed {
+                    Sender::Http2(sender, window) => {
+                        let connection = Rc::new(Multiplexed {
                             sender: sender.into(),
                             used: self.attempt.time.into(),
+                            window: window.bytes,
                         });
-                        if !peer.is_retired() {
-                            peer.shared.borrow_mut().push(shared.clone());
-                        }
-                        Connection::Shared(shared, None)
+                        peer.share(Rc::clone(&connection));
+                        Connection::Shared(Stream { connection, _window: window }, None)
                     }
                 },
             )
@@ -227,7 +252,7 @@ impl Lease {
         self.attempt.handle_sent();
         match self.connection.as_mut().expect("it is connected first") {
             Connection::Own(own) => own.send(head, body).await,
-            Connection::Shared(shared, incoming) => {
+            Connection::Shared(Stream { connection: shared, .. }, incoming) => {
                 shared.used.set(self.attempt.time);
                 let is_tls = self.peer.target.is_tls();
                 let sent = http2::send(&mut shared.sender.borrow_mut(), is_tls, head, body)?;
@@ -318,7 +343,7 @@ impl Lease {
     pub(super) fn abandon_connection(&mut self) {
         if let Some(Connection::Shared(ours, _)) = self.connection.take() {
             let peer = self.own.as_ref().unwrap_or(&self.peer);
-            peer.shared.borrow_mut().retain(|other| !Rc::ptr_eq(other, &ours));
+            peer.shared.borrow_mut().retain(|other| !Rc::ptr_eq(other, &ours.connection));
         }
     }
 }
