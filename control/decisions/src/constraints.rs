@@ -85,6 +85,16 @@ impl Constraint {
         Ok(Constraint { key: Key::of(key), equal, value: value.to_owned() })
     }
 
+    /// Whether it asks for one node by its id or name.
+    pub(crate) fn names_node(&self) -> bool {
+        self.equal && matches!(self.key, Key::Id | Key::Hostname)
+    }
+
+    /// Whether only nodes with a certain label satisfy it.
+    pub(crate) fn requires_label(&self) -> bool {
+        self.equal && matches!(self.key, Key::NodeLabel(_) | Key::EngineLabel(_))
+    }
+
     /// Whether the node satisfies the constraint. Values are compared as a whole and in any case.
     /// An unknown key is never satisfied.
     pub fn admits(&self, node: &Node) -> bool {

@@ -47,7 +47,8 @@ pub(crate) use claims::{
     of_service as claim_of_service,
 };
 pub(crate) use mounts::{
-    local_volumes, mounts_data, mounts_volumes, own_volumes, owned_by_slot, written_volumes,
+    local_volumes, mounts_data, mounts_volumes, own_volumes, owned_by_slot, writes_remote_storage,
+    written_volumes,
 };
 pub use placement::suitable_nodes;
 pub(crate) use placement::{Constraints, Placement, Volumes, Wait};

@@ -85,6 +85,16 @@ impl Volumes {
         self.shared.protected.lock().clone_from(names);
     }
 
+    /// Sets the names of the volumes that have a standby on another node.
+    pub fn set_with_standby(&self, names: BTreeSet<String>) {
+        *self.shared.with_standby.lock() = names;
+    }
+
+    /// Whether another node may take over with its own copy of this volume.
+    pub fn has_standby(&self, name: &str) -> bool {
+        self.shared.with_standby.lock().contains(name)
+    }
+
     /// Whether a prune leaves this volume. A node cannot tell whether a newer copy exists elsewhere.
     pub(crate) fn is_spared(&self, name: &str) -> bool {
         let mark = self.mark(name);

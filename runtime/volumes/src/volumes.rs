@@ -54,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) numbering: Mutex<()>,
     /// The volumes with a standby or backups.
     pub(crate) protected: Mutex<BTreeSet<String>>,
+    /// The volumes with a standby on another node.
+    pub(crate) with_standby: Mutex<BTreeSet<String>>,
     /// Never held while the disk works.
     pub(crate) host_paths: Mutex<BTreeSet<String>>,
     pub(crate) saving_host_paths: Mutex<()>,
@@ -82,6 +84,7 @@ impl Volumes {
             numbering: Mutex::default(),
             host_paths: Mutex::new(crate::host_paths::load(&config.root)?),
             protected: Mutex::default(),
+            with_standby: Mutex::default(),
             saving_host_paths: Mutex::default(),
             users: Users::load(&config.root)?,
             changes: watch::Sender::new(0),

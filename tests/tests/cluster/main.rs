@@ -64,6 +64,7 @@ mod network_plugins;
 mod night;
 mod node_local;
 mod observability;
+mod offline;
 mod one_host;
 mod over_ssh;
 mod overlay;

@@ -11,6 +11,7 @@ mod enforcer;
 mod global;
 mod handover;
 mod jobs;
+pub mod offline;
 mod orphans;
 mod paused;
 mod plan;

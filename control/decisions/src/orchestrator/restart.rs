@@ -25,7 +25,7 @@ pub(super) fn delay(task: &Task) -> Duration {
 const MAX_COUNTED: u64 = 1_000;
 
 /// Maximum number of restarts in a slot; 0 for no limit.
-fn max_attempts(task: &Task) -> u64 {
+pub(super) fn max_attempts(task: &Task) -> u64 {
     let asked = task.spec.restart_policy.as_ref().and_then(|p| p.max_attempts).unwrap_or(0);
     u64::try_from(asked).unwrap_or(0)
 }

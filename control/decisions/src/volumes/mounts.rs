@@ -45,9 +45,26 @@ fn driver(mount: &docker::Mount) -> Option<&docker::MountVolumeOptionsDriverConf
 
 fn is_exempt(mount: &docker::Mount) -> bool {
     let options = mount.volume_options.as_ref();
-    let kind = driver(mount).and_then(|driver| driver.options.as_ref()?.get("type"));
     options.is_some_and(|options| shoal_labels::is_on(&options.labels, DISPOSABLE_LABEL))
-        || kind.is_some_and(|kind| ["nfs", "nfs4", "cifs", "smb3", "tmpfs"].contains(&&**kind))
+        || is_on_server(mount)
+        || file_system(mount) == Some("tmpfs")
+}
+
+fn file_system(mount: &docker::Mount) -> Option<&str> {
+    driver(mount)?.options.as_ref()?.get("type").map(String::as_str)
+}
+
+fn is_on_server(mount: &docker::Mount) -> bool {
+    matches!(file_system(mount), Some("nfs" | "nfs4" | "cifs" | "smb3"))
+}
+
+/// Whether tasks of this template write a volume that other nodes can mount as well.
+pub(crate) fn writes_remote_storage(template: &docker::TaskSpec) -> bool {
+    let mut written = binds::mounts_of(template).iter().filter(|it| it.read_only != Some(true));
+    written.any(|mount| {
+        let name = driver(mount).and_then(|driver| driver.name.as_deref()).unwrap_or_default();
+        is_on_server(mount) || !["", "local"].contains(&name)
+    })
 }
 
 /// Whether tasks of this template mount a named local volume.

@@ -73,7 +73,7 @@ impl Standbys {
             Duties { leased: unused.map(|volume| volume.name).collect(), ..Duties::default() }
         });
         runtime.leases().require(&duties.leased)?;
-        volumes.set_protected(&duties.protected);
+        protect(&runtime, &duties);
         node.handle_saved(duties, uptime());
         let started = std::time::SystemTime::now().into();
         let (keepers, senders, tasks) = Default::default();
@@ -180,7 +180,7 @@ impl Standbys {
     /// A duty counts only once it is on the disk, but a full disk must end no lease.
     fn adopt(&self, directions: &Directions, until: Duration) -> io::Result<()> {
         let Directions { duties, granted, tasks, .. } = directions;
-        self.runtime.volumes().set_protected(&duties.protected);
+        protect(&self.runtime, duties);
         let is_same = self.node.lock().duties() == duties;
         let saved = if is_same { Ok(()) } else { self.save(duties) };
         let (mut node, leases) = (self.node.lock(), self.runtime.leases());
@@ -238,6 +238,14 @@ impl Standbys {
             fs::read_dir(self.runtime.volumes().standby_directory()).into_iter().flatten();
         entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
     }
+}
+
+/// Tells the node's other parts which volumes need care.
+fn protect(runtime: &Runtime, duties: &Duties) {
+    let volumes = runtime.volumes();
+    volumes.set_protected(&duties.protected);
+    let written = duties.writes.values().flat_map(|duty| &duty.pair.volumes);
+    volumes.set_with_standby(written.cloned().collect());
 }
 
 fn saved_duties(directory: &Path) -> io::Result<Duties> {

@@ -148,6 +148,7 @@ impl Agent {
         reported.host_networks = config.plane.host_networks().await.unwrap_or_default();
         reported.grants = crate::grants::grants(&runtime);
         inventory::describe_volumes(runtime.volumes(), &mut reported);
+        let (state, session) = watch::channel(SessionState::default());
         let context = Arc::new(RunnerContext {
             dialer: config.dialer.clone(),
             reported: watch::Sender::new(reported),
@@ -168,13 +169,13 @@ impl Agent {
             },
             plane: Arc::clone(&plane),
             reports: Reports::default(),
+            session: session.clone(),
             starts,
             released: watch::Sender::new(Default::default()),
         });
         let assignment_file = config.state_dir.join(ASSIGNMENT_FILE);
         let last = follower::take_over(&config.plane, &context.node_id, &config.state_dir);
         let (assignments, assigned) = watch::channel(last);
-        let (state, session) = watch::channel(SessionState::default());
         let managers_file = config.state_dir.join(MANAGERS_FILE);
         let mut selector = ManagerSelector::new(load_managers(&managers_file), &config.managers);
         if !config.manager_names.is_empty() {

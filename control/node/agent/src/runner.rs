@@ -16,6 +16,7 @@ mod ending;
 mod handover;
 mod host_paths;
 mod lost_volumes;
+mod offline;
 mod project_files;
 mod resolvers;
 mod serving;
@@ -36,6 +37,7 @@ use crate::{
     inventory::describe_volumes,
     owner_watch::OwnerWatch,
     reports::Reports,
+    session::SessionState,
     starts::{Start, Starts},
 };
 use shoal_common::{short_id, shortened};
@@ -90,6 +92,7 @@ pub(crate) struct RunnerContext {
     pub(crate) images: Images,
     pub(crate) plane: Arc<Plane>,
     pub(crate) reports: Reports,
+    pub(crate) session: watch::Receiver<SessionState>,
     pub(crate) starts: Arc<Starts>,
     /// Tasks that are in no node's load balancer, see [`RunnerContext::release`]. Bounded by the
     /// number of assigned tasks.
@@ -124,7 +127,7 @@ pub(crate) async fn run(
     let mut container = context.container_of(&task).await;
     let host_paths = context.follow_host_paths(orders.clone());
     let outcome = tokio::select! {
-        outcome = context.run_task(&task, &mut orders, &mut container) => outcome,
+        outcome = context.run_and_restart(&task, &mut orders, &mut container) => outcome,
         never = host_paths => match never {},
     };
     match outcome {
@@ -219,40 +222,62 @@ impl RunnerContext {
             }
             _ => {
                 self.record(task, None).await?;
-                self.remove_container(container.take().as_deref()).await;
-                check_stop(orders)?;
-                self.report(task, TaskState::Accepted, "accepted", None, None);
-                let id = self.prepare(&mut assigned, orders, container).await?;
-                self.report(task, TaskState::Ready, "prepared", None, None);
-                self.wait_for_start(orders).await?;
-                self.join_network(&assigned, &id, orders).await?;
-                let named = self.volumes_of(&id)?;
-                self.wait_for_data(task, &named, orders).await?;
-                self.wait_for_volumes(&id, orders).await?;
-                self.note_data(&assigned.task, named).await?;
-                self.seed_volumes(&assigned, orders).await?;
-                self.wait_for_client(&assigned, &id, orders).await?;
-                self.record(task, Some(Start::ThisBoot)).await?;
-                // Clients look into a container that is not healthy yet.
-                let created = self.status_of(task, &id).await;
-                self.report(task, TaskState::Starting, "starting", None, created);
-                // A successor waits for this container only from that report on.
-                check_stop(orders)?;
-                self.runtime
-                    .start(&id)
-                    .await
-                    .map_err(|e| failed(format!("starting container failed: {e}")))?;
-                id
+                self.start_container(&mut assigned, orders, container).await?
             }
         };
-        let checked = CheckedTask { context: self, assigned: &assigned, container: &id };
+        self.supervise(&assigned, &id, orders, before).await
+    }
+
+    /// Replaces the task's container with a new one, starts that and returns its id.
+    async fn start_container(
+        &self,
+        assigned: &mut AssignedTask,
+        orders: &mut watch::Receiver<Order>,
+        container: &mut Option<String>,
+    ) -> Result<String, Stop> {
+        let task = &assigned.task.id.clone();
+        self.remove_container(container.take().as_deref()).await;
+        check_stop(orders)?;
+        self.report(task, TaskState::Accepted, "accepted", None, None);
+        let id = self.prepare(assigned, orders, container).await?;
+        self.report(task, TaskState::Ready, "prepared", None, None);
+        self.wait_for_start(orders).await?;
+        self.join_network(assigned, &id, orders).await?;
+        let named = self.volumes_of(&id)?;
+        self.wait_for_data(task, &named, orders).await?;
+        self.wait_for_volumes(&id, orders).await?;
+        self.note_data(&assigned.task, named).await?;
+        self.seed_volumes(assigned, orders).await?;
+        self.wait_for_client(assigned, &id, orders).await?;
+        self.record(task, Some(Start::ThisBoot)).await?;
+        // Clients look into a container that is not healthy yet.
+        let created = self.status_of(task, &id).await;
+        self.report(task, TaskState::Starting, "starting", None, created);
+        // A successor waits for this container only from that report on.
+        check_stop(orders)?;
+        self.runtime
+            .start(&id)
+            .await
+            .map_err(|e| failed(format!("starting container failed: {e}")))?;
+        Ok(id)
+    }
+
+    /// Runs the checks of a started container until its task has to end.
+    async fn supervise(
+        &self,
+        assigned: &AssignedTask,
+        id: &str,
+        orders: &mut watch::Receiver<Order>,
+        before: TaskState,
+    ) -> Result<(), Stop> {
+        let checked = CheckedTask { context: self, assigned, container: id };
         let checks = checked.run(orders.clone());
         tokio::select! {
             biased;
-            end = self.follow(&assigned, &id, orders, before) => end,
+            end = self.follow(assigned, id, orders, before) => end,
             never = checks => match never {},
-            () = self.network_lost(&assigned, &id) => Err(Stop::NetworkLost),
-            never = self.follow_resolvers(&assigned.task.spec, &id) => match never {},
+            () = self.network_lost(assigned, id) => Err(Stop::NetworkLost),
+            never = self.follow_resolvers(&assigned.task.spec, id) => match never {},
         }
     }
 

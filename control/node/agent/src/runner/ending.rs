@@ -36,7 +36,8 @@ impl RunnerContext {
                     self.drain(task, orders, id).await;
                     tracing::debug!(task, "drained a task");
                 }
-                self.stop(container).await;
+                let order = orders.borrow().clone();
+                tokio::join!(self.stop(container), self.forbid_restart(&order));
                 (TaskState::Shutdown, "shutdown", None)
             }
             Stop::Unhealthy => {

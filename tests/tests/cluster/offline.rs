@@ -1,0 +1,63 @@
+//! A worker that reaches no manager. The test has its own cluster.
+
+use crate::fixture::{sh, sh_until};
+use anyhow::ensure;
+use shoal_tests::{Cluster, WEB_IMAGE, patiently, wait_for, web_image};
+
+const RUNNING: &str = "echo running: $(shoal ps --format '{{.Names}}' | cut -d. -f1 | sort).";
+/// The site calls the database by its name.
+const CALLS: &str =
+    "shoal exec $(shoal ps -qf name=site) timeout 3 wget -qO /dev/null http://db/ && echo called";
+
+#[test]
+fn a_worker_without_a_manager_restarts_its_tasks_after_a_crash_and_after_a_power_cut() {
+    let mut cluster = Cluster::builder().nodes(2).swarm().start().unwrap();
+    cluster.load_image(&web_image().unwrap()).unwrap();
+    let create = "shoal service create -d --network app --restart-delay 0s --stop-grace-period 1s";
+    let pinned = format!("{create} --constraint node.hostname==node2");
+    let script = format!(
+        "shoal network create -d overlay app; echo word | shoal secret create word -
+         {pinned} --name site -p 8080:80 {WEB_IMAGE}
+         {pinned} --name vault --secret word {WEB_IMAGE}
+         {create} --constraint node.role==worker --name db --mount src=rows,dst=/rows {WEB_IMAGE}
+         {create} --constraint node.role==worker --name free {WEB_IMAGE}"
+    );
+    sh(cluster.node(0), &script);
+    for service in ["site", "vault", "db", "free"] {
+        cluster.wait_for_tasks(service, 1, patiently()).unwrap();
+    }
+    let worker = cluster.node(1);
+    sh(worker, "shoal exec $(shoal ps -qf name=db) sh -c 'echo kept >/rows/row'");
+    let serves = |cluster: &Cluster, running: &str| {
+        let worker = cluster.node(1);
+        sh_until(worker, RUNNING, running);
+        sh_until(worker, CALLS, "called");
+        let url = format!("http://{}:8080/", worker.addr());
+        wait_for("the published port", patiently(), || worker.http_get(&url)).unwrap();
+        assert_eq!(sh(worker, "shoal exec $(shoal ps -qf name=db) cat /rows/row"), "kept");
+    };
+
+    let earlier = worker.logs().len();
+    cluster.node(0).power_off().unwrap();
+    wait_for("the end of the session", patiently(), || {
+        ensure!(worker.logs()[earlier..].contains("no session with the manager"));
+        Ok(())
+    })
+    .unwrap();
+    sh(worker, "shoal kill $(shoal ps -q)");
+    serves(&cluster, "running: db free site vault.");
+    assert_eq!(sh(worker, "shoal exec $(shoal ps -qf name=vault) cat /run/secrets/word"), "word");
+
+    cluster.reboot(&[1]).unwrap();
+    serves(&cluster, "running: db site.");
+
+    let database = sh(cluster.node(1), "shoal ps -q --no-trunc -f name=db");
+    cluster.reboot(&[0]).unwrap();
+    serves(&cluster, "running: db free site vault.");
+    wait_for("the manager to know the new container", patiently(), || {
+        let tasks = cluster.running_tasks("db")?;
+        ensure!(tasks.iter().map(|task| &task.container).eq([&database]), "{tasks:?}");
+        Ok(())
+    })
+    .unwrap();
+}
