@@ -62,7 +62,8 @@ pub struct ProgramLink {
 impl KernelAnswers {
     pub(crate) fn load() -> io::Result<KernelAnswers> {
         let mut ebpf = shoal_objects::load(shoal_objects::NAMES).map_err(io::Error::other)?;
-        program(&mut ebpf)?.load().map_err(io::Error::other)?;
+        let answers = program(&mut ebpf)?;
+        shoal_common::without_signals(|| answers.load()).map_err(io::Error::other)?;
         let maps = KernelMaps {
             servers: take(&mut ebpf, "NAME_SERVERS")?,
             answers: take(&mut ebpf, "NAME_ANSWERS")?,

@@ -127,11 +127,11 @@ fn load_and_attach(program: &mut Program, cgroup: &File) -> Result<(), ProgramEr
     let mode = CgroupAttachMode::Single;
     match program {
         Program::SockOps(program) => {
-            program.load()?;
+            shoal_common::without_signals(|| program.load())?;
             program.attach(cgroup, mode).map(drop)
         }
         Program::CgroupSockAddr(program) => {
-            program.load()?;
+            shoal_common::without_signals(|| program.load())?;
             program.attach(cgroup, mode).map(drop)
         }
         _ => Err(ProgramError::UnexpectedProgramType),

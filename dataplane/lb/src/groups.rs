@@ -118,14 +118,14 @@ fn load_all(waiting: Vec<(&'static str, &mut Program)>) -> Result<(), LbError> {
     let next = || waiting.lock().pop();
     let work = || {
         while let Some((name, program)) = next() {
-            let loaded = match program {
+            let loaded = shoal_common::without_signals(|| match program {
                 Program::CgroupSockAddr(p) => p.load(),
                 Program::CgroupSock(p) => p.load(),
                 Program::CgroupSockopt(p) => p.load(),
                 Program::SockOps(p) => p.load(),
                 Program::SchedClassifier(p) => p.load(),
                 _ => Err(ProgramError::UnexpectedProgramType),
-            };
+            });
             loaded.map_err(|e| LbError::Program { program: name, source: Box::new(e) })?;
         }
         Ok(())

@@ -83,8 +83,8 @@ impl XdpProgram {
             loader.map_pin_path(name, dir.join(name));
         }
         let mut ebpf = crate::heap::load_and_trim(loader, OBJECT)?;
-        xdp(&mut ebpf)?
-            .load()
+        let program = xdp(&mut ebpf)?;
+        shoal_common::without_signals(|| program.load())
             .map_err(|e| LbError::Program { program: PROGRAM, source: Box::new(e) })?;
         Ok(XdpProgram { ebpf, dir: dir.into(), written: XdpContents::default(), uplink: None })
     }

@@ -117,7 +117,8 @@ fn attach(tables: &mut Tables, group: &Path) -> Vec<Box<dyn Any>> {
             let program = tables.object.program_mut($name).expect("a program");
             let program: &mut $kind = program.try_into().expect("its type");
             if program.fd().is_err() {
-                program.load().unwrap_or_else(|error| panic!("{}: {error}", $name));
+                shoal_common::without_signals(|| program.load())
+                    .unwrap_or_else(|error| panic!("{}: {error}", $name));
             }
             let link = program.attach(&file, CgroupAttachMode::Single).expect("attached");
             links.push(Box::new(program.take_link(link).expect("just made")));

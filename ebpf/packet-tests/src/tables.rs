@@ -81,7 +81,8 @@ impl Tables {
             if program.fd().is_ok() {
                 continue;
             }
-            program.load().unwrap_or_else(|error| panic!("{tail_called}: {error}"));
+            shoal_common::without_signals(|| program.load())
+                .unwrap_or_else(|error| panic!("{tail_called}: {error}"));
             let program = program.fd().and_then(|fd| Ok(fd.try_clone()?)).expect("loaded");
             let map = self.object.map_mut("PROGRAMS").expect("a map");
             ProgramArray::try_from(map)
@@ -90,7 +91,8 @@ impl Tables {
         }
         let program = self.object.classifier(name);
         if program.fd().is_err() {
-            program.load().unwrap_or_else(|error| panic!("{name}: {error}"));
+            shoal_common::without_signals(|| program.load())
+                .unwrap_or_else(|error| panic!("{name}: {error}"));
         }
         program
     }

@@ -28,6 +28,8 @@ pub mod programs;
 mod repeated_errors;
 #[cfg(target_os = "linux")]
 mod round_trip;
+#[cfg(target_os = "linux")]
+mod signals;
 mod sizes;
 mod supervised;
 mod tasks;
@@ -55,6 +57,8 @@ pub use repeated_errors::RepeatedErrors;
 #[cfg(target_os = "linux")]
 pub use round_trip::round_trip;
 pub use shoal_boxed::boxed;
+#[cfg(target_os = "linux")]
+pub use signals::without_signals;
 pub use sizes::parse_size;
 pub use supervised::supervised;
 pub use tasks::{Boxed, Work, boxed, spawn, spawn_blocking, spawn_to_end};

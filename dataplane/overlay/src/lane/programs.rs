@@ -228,7 +228,7 @@ fn boot_time(ahead: Duration) -> u64 {
 fn load(ebpf: &mut Ebpf, name: &str) -> io::Result<OwnedFd> {
     let program = ebpf.program_mut(name).ok_or(io::ErrorKind::NotFound)?;
     let program: &mut SchedClassifier = program.try_into().map_err(io::Error::other)?;
-    program.load().map_err(io::Error::other)?;
+    shoal_common::without_signals(|| program.load()).map_err(io::Error::other)?;
     program.fd().map_err(io::Error::other)?.as_fd().try_clone_to_owned()
 }
 

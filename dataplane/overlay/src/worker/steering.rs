@@ -16,7 +16,7 @@ pub(crate) fn steer(queue: impl AsFd, socket: impl AsFd) -> io::Result<()> {
     let missing = || io::Error::from(io::ErrorKind::NotFound);
     let selector = programs.program_mut("worker_queue").ok_or_else(missing)?;
     let selector: &mut SocketFilter = selector.try_into().map_err(io::Error::other)?;
-    selector.load().map_err(io::Error::other)?;
+    shoal_common::without_signals(|| selector.load()).map_err(io::Error::other)?;
     let program = selector.fd().map_err(io::Error::other)?.as_fd().as_raw_fd();
     // SAFETY: the descriptor is open, and TUNSETSTEERINGEBPF reads one int.
     let set = unsafe {
@@ -27,6 +27,6 @@ pub(crate) fn steer(queue: impl AsFd, socket: impl AsFd) -> io::Result<()> {
     }
     let selector = programs.program_mut("worker_socket").ok_or_else(missing)?;
     let selector: &mut ReusePortSocketFilter = selector.try_into().map_err(io::Error::other)?;
-    selector.load().map_err(io::Error::other)?;
+    shoal_common::without_signals(|| selector.load()).map_err(io::Error::other)?;
     selector.attach(socket).map_err(io::Error::other)
 }

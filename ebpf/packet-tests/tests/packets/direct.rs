@@ -115,7 +115,7 @@ in_both_families! {
             set(&mut tables, "XDP_PORTS", word, bit);
             let program: &mut Xdp =
                 tables.object.program_mut("xdp_uplink").expect("a program").try_into().expect("XDP");
-            program.load().expect("accepted");
+            shoal_common::without_signals(|| program.load()).expect("accepted");
             // On a veth, native mode needs a program at the other end, too, to send packets back.
             program.attach("eth0", XdpMode::Skb).expect("attached");
             tables

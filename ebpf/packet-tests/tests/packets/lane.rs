@@ -28,7 +28,8 @@ fn program<'a>(object: &'a mut Ebpf, name: &str) -> &'a mut SchedClassifier {
 
 fn cipher() -> Ebpf {
     let mut object = shoal_packet_tests::load_lane();
-    program(&mut object, "lane_cipher").load().unwrap_or_else(|error| panic!("{error}"));
+    shoal_common::without_signals(|| program(&mut object, "lane_cipher").load())
+        .unwrap_or_else(|error| panic!("{error}"));
     object
 }
 
@@ -95,7 +96,8 @@ fn the_programs_are_accepted_by_the_verifier() {
     let mut object = shoal_packet_tests::load_lane();
     for name in ["lane_seal", "lane_open"] {
         let program = program(&mut object, name);
-        program.load().unwrap_or_else(|error| panic!("{name}: {error}"));
+        shoal_common::without_signals(|| program.load())
+            .unwrap_or_else(|error| panic!("{name}: {error}"));
         let looked_at = program.info().expect("it is loaded").verified_instruction_count();
         assert!(looked_at < Some(100_000), "{name}: {looked_at:?}");
     }

@@ -11,14 +11,14 @@ fn every_program_is_accepted_by_the_verifier() {
     let mut object = shoal_packet_tests::load();
     let mut names = vec![];
     for (name, program) in object.programs_mut() {
-        let loaded = match program {
+        let loaded = shoal_common::without_signals(|| match program {
             Program::SchedClassifier(program) => program.load(),
             Program::CgroupSockAddr(program) => program.load(),
             Program::CgroupSock(program) => program.load(),
             Program::CgroupSockopt(program) => program.load(),
             Program::SockOps(program) => program.load(),
             _ => panic!("{name} is of no known type"),
-        };
+        });
         loaded.unwrap_or_else(|error| panic!("{name}: {error}"));
         let info = program.info().expect("it is loaded");
         let looked_at = info.verified_instruction_count().unwrap_or(0);
@@ -76,7 +76,7 @@ fn the_program_that_answers_dns_queries_is_accepted_by_the_verifier() {
     let mut object = shoal_packet_tests::load_names();
     let program = object.program_mut("answer_names").expect("a program");
     let program: &mut SchedClassifier = program.try_into().expect("a packet program");
-    program.load().unwrap_or_else(|error| panic!("{error}"));
+    shoal_common::without_signals(|| program.load()).unwrap_or_else(|error| panic!("{error}"));
     let looked_at = program.info().expect("it is loaded").verified_instruction_count().unwrap_or(0);
     assert!(looked_at < 10_000, "{looked_at}");
 }
@@ -86,5 +86,5 @@ fn the_xdp_program_is_accepted_by_the_verifier() {
     let mut object = shoal_packet_tests::load_xdp();
     let program = object.program_mut("xdp_uplink").expect("a program");
     let program: &mut Xdp = program.try_into().expect("an XDP program");
-    program.load().unwrap_or_else(|error| panic!("{error}"));
+    shoal_common::without_signals(|| program.load()).unwrap_or_else(|error| panic!("{error}"));
 }

@@ -10,7 +10,7 @@ fn load(name: &str) -> Ebpf {
     let mut object = load_workers();
     let program = object.program_mut(name).expect("a program");
     let program: &mut SocketFilter = program.try_into().expect("a socket filter");
-    program.load().expect("accepted");
+    shoal_common::without_signals(|| program.load()).expect("accepted");
     object
 }
 

@@ -36,7 +36,7 @@ impl XdpBench {
         let mut bench = XdpBench(Tables { object: load_xdp().into() });
         let program: &mut Xdp =
             bench.0.object.program_mut("xdp_uplink").unwrap().try_into().unwrap();
-        program.load().unwrap_or_else(|error| panic!("{error}"));
+        shoal_common::without_signals(|| program.load()).unwrap_or_else(|error| panic!("{error}"));
         let [a, b, c, d] = v4(Family::V4.outside(1));
         bench.set("XDP_CONFIG", 0, XdpConfig { seed: 12_345, address: [a, b, c, d], mtu: MTU });
         for (protocol, port) in [(TCP, 8_080_u16), (UDP, 8_053)] {
