@@ -94,7 +94,7 @@ impl OwnLabels {
             HTTP_RESOLVER => self.resolver = Some(value.trim().to_owned()),
             HTTP_DRAIN => {
                 _ = shoal_labels::parse_time(HTTP_DRAIN, value)
-                    .map_err(|error| error.to_string())?
+                    .map_err(|_| format!("{value:?} is not a duration, such as 2m"))?
             }
             _ if resembles_guard(label) => {
                 return Err("it is unknown, and may be an access-control label".to_owned());
