@@ -290,11 +290,11 @@ async fn a_running_container_changes_its_networks(node: &Node) {
     let error = node.standalone.disconnect("app", "new", false).await.unwrap_err().to_string();
     assert_eq!(error, format!("container {new} is not connected to the network app"));
     node.standalone.remove(&new, false, true).await.unwrap();
-    let host = json!({ "Image": "bb:1", "Cmd": ["true"], "HostConfig": { "NetworkMode": "host" } });
-    let host =
-        node.standalone.create(None, serde_json::from_value(host).unwrap()).await.unwrap().id;
+    let host = node.run("on-host", "exec sleep 1000", json!({ "NetworkMode": "host" })).await;
     let error = node.standalone.disconnect("host", &host, false).await.unwrap_err().to_string();
     assert!(error.starts_with("cannot disconnect container from host network"), "{error}");
+    node.standalone.stop(&host, None, None).await.unwrap();
+    node.standalone.disconnect("host", &host, false).await.unwrap();
     node.standalone.remove(&host, false, true).await.unwrap();
     node.standalone.remove_network("app").await.unwrap();
     node.standalone.remove(&id, true, true).await.unwrap();
