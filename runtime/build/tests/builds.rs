@@ -208,9 +208,11 @@ async fn an_unchanged_build_follows_the_cache_through_new_arguments_rebuilds_and
     assert_eq!(build("a", false).await, (first.clone(), steps.to_owned()));
     assert_ne!(build("b", false).await.0, first);
 
-    build("a", true).await;
-    let (rebuilt, output) = build("a", false).await;
-    assert_ne!(output, steps, "Buildah must choose between the old step and the new one");
+    let (fresh, _) = build("a", true).await;
+    assert_ne!(fresh, first);
+    // Buildah's cache now has both steps, and its versions choose differently.
+    let (rebuilt, _) = build("a", false).await;
+    assert!(rebuilt == fresh || rebuilt == first, "{rebuilt:?}");
 
     node.settle().await;
     node.builder.prune(Prune::default()).await.unwrap();
