@@ -64,6 +64,19 @@ impl ServiceView {
         }
         out
     }
+
+    /// The service for a client that expressly wants no defaults. Terraform's provider is one, and would
+    /// take empty reservations beside its limits for a change.
+    pub(crate) fn json_without_defaults(&self) -> Value {
+        let mut out = self.json(false);
+        let resources = out.pointer_mut("/Spec/TaskTemplate/Resources");
+        if let Some(Value::Object(resources)) = resources
+            && resources.values().any(|value| *value != json!({}))
+        {
+            resources.retain(|_, value| *value != json!({}));
+        }
+        out
+    }
 }
 
 /// A specification with the fields that Docker always returns. `defaults` adds those of
@@ -121,12 +134,8 @@ pub(super) fn complete_template(template: &mut docker::TaskSpec) {
         container.isolation.get_or_insert(docker::TaskSpecContainerSpecIsolationEnum::DEFAULT);
     }
     let resources = template.resources.get_or_insert_default();
-    // Docker's client sends both even if they are empty. A client that sets only one, as Terraform
-    // does, would take an added one for a change.
-    if resources.limits.is_none() && resources.reservations.is_none() {
-        resources.limits = Some(Default::default());
-        resources.reservations = Some(Default::default());
-    }
+    resources.limits.get_or_insert_default();
+    resources.reservations.get_or_insert_default();
     template.placement.get_or_insert_default();
     if let Some(restart) = &mut template.restart_policy {
         restart.condition.get_or_insert(docker::TaskSpecRestartPolicyConditionEnum::ANY);

@@ -302,11 +302,15 @@ async fn inspect(
     Path(reference): Path<String>,
     params: Params,
 ) -> Answer {
-    let defaults = params.flag("insertDefaults");
+    let defaults = params.get("insertDefaults").map(|_| params.flag("insertDefaults"));
     let service = ctx.read(|state| {
         lookup::service(state, &reference).map(|service| ServiceView::of(state, service, false))
     })??;
-    Ok(ok(service.json(defaults)))
+    Ok(ok(match defaults {
+        Some(false) => service.json_without_defaults(),
+        Some(true) => service.json(true),
+        None => service.json(false),
+    }))
 }
 
 async fn update(
