@@ -75,7 +75,8 @@ fn a_manager_that_lost_its_store_is_told_what_to_do_and_gets_all_of_it_again() {
         shown.contains("is missing or empty") && shown.contains("remove the directory"),
         "{shown}"
     );
-    std::fs::remove_dir_all(&raft).unwrap();
+    // In one step, because the daemon fills the directory again as soon as it is empty.
+    std::fs::rename(&raft, cluster.directory().join("lost-store")).unwrap();
     whole(&cluster);
     assert_eq!(write(last, "after").unwrap().0, 201);
     for node in cluster.nodes() {
