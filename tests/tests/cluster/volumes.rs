@@ -21,7 +21,8 @@ fn docker_s_volume_commands_work_on_any_node() {
     assert_eq!(shown[0]["Options"]["o"], "username=me,password=****");
     assert_eq!(shown[0]["Driver"], "local");
     let mountpoint = docker(&["volume", "inspect", "-f", "{{.Mountpoint}}", "plain"]);
-    assert!(fs::metadata(&mountpoint).unwrap().is_dir() && mountpoint.ends_with("/plain/_data"));
+    assert!(mountpoint.ends_with("/plain/_data"), "{mountpoint}");
+    node.run(&["test", "-d", &mountpoint]).unwrap().ok().unwrap();
     assert_eq!(docker(&["volume", "ls", "-q", "-f", "label=use=test"]), "plain");
     assert_eq!(docker(&["volume", "ls", "-q", "-f", "name=^pl.*n$"]), "plain");
     assert_eq!(docker(&["volume", "ls", "-q", "-f", "dangling=false"]), "");
