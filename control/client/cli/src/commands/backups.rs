@@ -3,9 +3,7 @@ mod recover;
 mod unnamed;
 
 use super::{
-    container::copy,
-    each, upload,
-    volume_move::{draw_bar, patiently},
+    container::copy, each, transfer_progress::TransferProgress, upload, volume_move::patiently,
     volume_recover,
 };
 use crate::{
@@ -23,17 +21,11 @@ use shoal_model::backups::{
     Attempts, BackupOverview, Enable, Job, JobStatus, RestoreRequest, Snapshot, volume_and_service,
 };
 use shoal_model::copies::{CopyKind, ListedCopy};
-use std::{
-    collections::BTreeSet,
-    io::{IsTerminal, stdin, stdout},
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, io::stdin, time::Duration};
 use tokio::time::sleep;
 
 const PATH: &str = "/shoal/backups";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time between two lines of progress where there is no terminal.
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(client: &Client, command: BackupCommand) -> CliResult<()> {
     match command {
@@ -197,7 +189,8 @@ async fn for_each(
 /// The leader does the job, so Ctrl-C only ends the progress.
 pub(super) async fn follow(client: &Client, job: &Job) -> CliResult<()> {
     let begun: JobStatus = client.post_json(&format!("{PATH}/jobs"), job).await?;
-    let (path, mut printed) = (format!("{PATH}/jobs/{}", begun.id), Instant::now());
+    let path = format!("{PATH}/jobs/{}", begun.id);
+    let mut progress = TransferProgress::new();
     let ask = async || match client.get::<JobStatus>(&path).await {
         Err(error) if !error.is_not_found() => Err(error),
         other => Ok(other),
@@ -206,13 +199,9 @@ pub(super) async fn follow(client: &Client, job: &Job) -> CliResult<()> {
         sleep(POLL_INTERVAL).await;
         let JobStatus { done, total, result, error, .. } = patiently(&ask).await??;
         if let Some(outcome) = error.map(Err).or(result.map(Ok)) {
-            draw_bar(0, 0)?;
+            TransferProgress::clear()?;
             return outcome.map(|result| println!("{result}")).map_err(CliError::usage);
         }
-        draw_bar(done, total)?;
-        if !stdout().is_terminal() && printed.elapsed() > LINE_INTERVAL {
-            println!("{} so far", size(done as i64));
-            printed = Instant::now();
-        }
+        progress.show(done, total)?;
     }
 }

@@ -70,6 +70,7 @@ mod takeover;
 mod task;
 mod token;
 mod top;
+mod transfer_progress;
 mod update;
 mod upload;
 mod values;

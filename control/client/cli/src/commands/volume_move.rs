@@ -1,30 +1,23 @@
 //! `volume move`, and the moves before a drain. The leader moves; this only asks and watches.
 mod followers;
 
-use super::volume_copies;
+use super::{transfer_progress::TransferProgress, volume_copies};
 use crate::{
     args::VolumeMove,
     client::Client,
-    demux::Origin,
     error::{CliError, CliResult},
-    output::put,
     text::{at, escape, size},
 };
 use followers::Followers;
 use serde_json::Value;
 use shoal_model::{MoveStatus, VolumeCopy};
-use std::{
-    io::{IsTerminal, stdout},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const PATH: &str = "/shoal/volume-moves";
 const POLL: Duration = Duration::from_millis(100);
 /// How long the managers may be out of reach, for an election or a restart.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Characters of the progress bar.
-const BAR: usize = 30;
 
 pub(super) async fn run(client: &Client, asked: &VolumeMove) -> CliResult<()> {
     match transfer(client, asked).await? {
@@ -93,12 +86,13 @@ pub(super) async fn all_from(client: &Client, node: &str) -> CliResult<()> {
 /// Shows the progress until the move is over. Returns the reason if it has failed.
 async fn watch(client: &Client, begun: &MoveStatus) -> CliResult<Option<String>> {
     let mut shown = String::new();
+    let mut progress = TransferProgress::new();
     loop {
         sleep(POLL).await;
         let all: Vec<MoveStatus> = patiently(async || client.get(PATH).await).await?;
         let now =
             all.into_iter().find(|one| one.volumes == begun.volumes && one.from == begun.from);
-        draw_bar(0, 0)?;
+        TransferProgress::clear()?;
         let now = match now {
             Some(now) if now.state != "failed" => now,
             over => return Ok(over.map(|failed| failed.error)),
@@ -113,22 +107,8 @@ async fn watch(client: &Client, begun: &MoveStatus) -> CliResult<Option<String>>
             println!("{step}");
             shown = step;
         }
-        draw_bar(now.done, now.total)?;
+        progress.show(now.done, now.total)?;
     }
-}
-
-/// Replaces the terminal's last line by a bar, by the bytes so far without a total, or by nothing.
-pub(super) fn draw_bar(done: u64, total: u64) -> CliResult<()> {
-    let line = match (done, total) {
-        _ if !stdout().is_terminal() => return Ok(()),
-        (0, 0) => String::new(),
-        (_, 0) => size(done as i64),
-        _ => {
-            let filled = "=".repeat(((done as f64 / total as f64).min(1.0) * BAR as f64) as usize);
-            format!("[{filled:BAR$}] {}/{}", size(done as i64), size(total as i64))
-        }
-    };
-    put(Origin::Out, format!("\r\x1b[K{line}").as_bytes())
 }
 
 pub(super) async fn patiently<T>(ask: impl AsyncFn() -> CliResult<T>) -> CliResult<T> {
