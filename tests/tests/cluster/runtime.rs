@@ -43,7 +43,7 @@ fn what_a_container_writes_is_kept_and_shown() {
     }
     let inspect = ["inspect", "--format", "{{.LogPath}}", &task.container];
     let path = node.docker(&inspect).unwrap().ok().unwrap();
-    let file = fs::read_to_string(&path).unwrap();
+    let file = node.run(&["cat", &path]).unwrap().ok().unwrap();
     let line: serde_json::Value = serde_json::from_str(file.lines().next().unwrap()).unwrap();
     assert!(line["log"].as_str().unwrap().starts_with("to-std"), "{line}");
     assert!(line["stream"].is_string() && line["time"].is_string(), "{line}");
