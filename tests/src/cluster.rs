@@ -5,7 +5,7 @@ mod sites;
 pub use sites::{Access, Sites};
 
 use crate::{
-    Capture, Delay, Guardian, Host, Leftovers, Node, Segment, address,
+    Capture, Delay, Guardian, Host, Leftovers, Line, Node, Segment, address,
     cleanup::{PREFIX, remove_cgroups},
     delay::Link,
     patiently, program, wait_for,
@@ -254,14 +254,23 @@ impl Cluster {
 
     /// Delays a node's packets in each direction, until the returned value is dropped.
     pub fn delay(&self, index: usize, delay: Duration) -> anyhow::Result<Delay<'_>> {
-        self.wire.delay(&self.nodes[index], Link { delay, jitter: 0.0, loss: 0.0 })
+        self.wire.delay(&self.nodes[index], Link { delay, jitter: 0.0, loss: 0.0, line: None })
     }
 
     /// Makes a node far away, until the returned value is dropped. Between two such nodes there is
     /// this round trip, with a jitter of a fifth, and 1 % of the packets are lost.
     pub fn far(&self, index: usize, round_trip: Duration) -> anyhow::Result<Delay<'_>> {
-        let link = Link { delay: round_trip / 4, jitter: 0.2, loss: 0.005 };
+        let link = Link { delay: round_trip / 4, jitter: 0.2, loss: 0.005, line: None };
         self.wire.delay(&self.nodes[index], link)
+    }
+
+    /// Puts a node behind an internet line, until the returned value is dropped. Its link has no
+    /// segmentation offload from then on.
+    pub fn line(&self, index: usize, line: Line) -> anyhow::Result<Delay<'_>> {
+        let node = &self.nodes[index];
+        node.script("ip link set eth0 gso_max_segs 1")?;
+        let delay = line.round_trip / 2;
+        self.wire.delay(node, Link { delay, jitter: 0.0, loss: line.loss, line: Some(line) })
     }
 
     /// Returns the program file and one of another version: the program that `cargo xtask test

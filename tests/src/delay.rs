@@ -6,7 +6,7 @@
 
 #![expect(unsafe_code, reason = "packet sockets have options and addresses of their own")]
 
-use crate::Host;
+use crate::{Host, Line, line::Modem};
 use anyhow::Context as _;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::{
@@ -24,8 +24,11 @@ use std::{
 /// Maximum number of queued frames in one direction. Further frames are dropped, as on a saturated
 /// link.
 const MAX_QUEUED: usize = 4096;
+const OFFLOAD_HEADER: usize = 10;
 /// Length of an offload header and the largest GSO packet with its Ethernet header.
-const MAX_FRAME: usize = 10 + 14 + 65_536;
+const MAX_FRAME: usize = OFFLOAD_HEADER + 14 + 65_536;
+/// Frames may wait in the socket while the relay has no CPU time, bytes.
+const RECEIVE_BUFFER: usize = 16 << 20;
 /// Interval at which a relay checks whether it must end.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -38,6 +41,8 @@ pub(crate) struct Link {
     pub(crate) jitter: f64,
     /// Probability that a frame is lost.
     pub(crate) loss: f64,
+    /// Adds the rates and the buffer of a line.
+    pub(crate) line: Option<Line>,
 }
 
 /// A delay that lasts until this value is dropped.
@@ -77,10 +82,19 @@ impl<'a> Delay<'a> {
             Ok(Arc::new(socket.with_context(|| format!("cannot read frames of {name}"))?))
         };
         let (near, far) = (open(&this.port)?, open(&format!("{}-r", this.port))?);
-        for (from, to) in [(Arc::clone(&near), Arc::clone(&far)), (far, near)] {
+        let up = link.line.map(|line| Modem::new(line, line.up));
+        let down = link.line.map(|line| Modem::new(line, line.down));
+        if link.line.is_some() {
+            // A line carries and loses single packets.
+            wire.script(&format!("ip link set {}-b gso_max_segs 1", this.port))?;
+            for socket in [&near, &far] {
+                rustix::net::sockopt::set_socket_recv_buffer_size_force(socket, RECEIVE_BUFFER)?;
+            }
+        }
+        for (from, to, modem) in [(Arc::clone(&near), Arc::clone(&far), up), (far, near, down)] {
             let (queue, frames) = sync_channel(MAX_QUEUED);
             let stop = Arc::clone(&this.stop);
-            this.threads.push(thread::spawn(move || take(&from, &queue, link, &stop)));
+            this.threads.push(thread::spawn(move || take(&from, &queue, link, modem, &stop)));
             this.threads.push(thread::spawn(move || give(&to, &frames)));
         }
         Ok(this)
@@ -106,15 +120,27 @@ impl Drop for Delay<'_> {
 }
 
 /// Reads frames until the relay is stopped. Closing the queue then ends the other thread.
-fn take(from: &Socket, queue: &SyncSender<(Instant, Vec<u8>)>, link: Link, stop: &AtomicBool) {
+fn take(
+    from: &Socket,
+    queue: &SyncSender<(Instant, Vec<u8>)>,
+    link: Link,
+    mut modem: Option<Modem>,
+    stop: &AtomicBool,
+) {
+    let began = Instant::now();
     let mut buffer = vec![0; MAX_FRAME];
     while !stop.load(Ordering::SeqCst) {
         // An error is a timeout, or a link that is temporarily down.
         if let Ok(length) = io::Read::read(&mut &*from, &mut buffer)
             && !rand::random_bool(link.loss)
         {
+            let in_modem = match &mut modem {
+                Some(modem) => modem.admit(began.elapsed(), length - OFFLOAD_HEADER),
+                None => Some(Duration::ZERO),
+            };
+            let Some(in_modem) = in_modem else { continue };
             let delay = link.delay.mul_f64(1.0 + link.jitter * rand::random_range(-1.0..1.0));
-            queue.try_send((Instant::now() + delay, buffer[..length].to_vec())).ok();
+            queue.try_send((Instant::now() + in_modem + delay, buffer[..length].to_vec())).ok();
         }
     }
 }

@@ -55,7 +55,7 @@ pub(crate) fn bench(
         "placement" => setup::build_program("shoal-bench", "shoal-bench")?,
         // The overlay engine is part of the benchmark's program. The daemon is not built, as
         // optimising it takes long.
-        "overlay" if part.as_deref() != Some("nat") => {
+        "overlay" if !matches!(part.as_deref(), Some("nat" | "lines")) => {
             setup::run(setup::Purpose::Bench)?;
             object::provide()?;
             setup::other_wireguards()?;
@@ -71,6 +71,9 @@ pub(crate) fn bench(
         environment.push(("SHOAL_DOCKERD", dockerd.display().to_string()));
         // Writes count only on a disk, and /tmp is often in memory.
         environment.push(("TMPDIR", env::var("TMPDIR").unwrap_or_else(|_| "/var/tmp".to_owned())));
+    }
+    if name == "overlay" && part.as_deref() == Some("lines") {
+        setup::wireguard_go()?;
     }
     if name == "lb" {
         // Builds the baseline programs for the comparison.

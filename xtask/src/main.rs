@@ -174,7 +174,7 @@ enum Task {
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
-        /// `throughput`, `links`, `latency`, `peers` or `nat`, of `runtime` `pull`, `spread`, `start`,
+        /// `throughput`, `links`, `latency`, `peers`, `nat` or `lines`, of `runtime` `pull`, `spread`, `start`,
         /// `bundle`, `run`, `memory`, `move`, `build`, `project`, `update` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
         /// `apps`, `nodes`, `rates` or `syns`, of `databases` `queries`, `switchover`, `wake` or `connect`.
         /// For the benchmark `nodes`, the number of nodes: 4 to 200, by default 100

@@ -126,6 +126,10 @@ pub(crate) fn other_wireguards() -> anyhow::Result<()> {
     {
         install_program(name, program, version, 3, "another WireGuard, to compare with")?;
     }
+    wireguard_go()
+}
+
+pub(crate) fn wireguard_go() -> anyhow::Result<()> {
     let directory = docker::peers_directory();
     if !directory.join("usr/bin/wireguard-go").is_file() {
         println!(

@@ -165,6 +165,12 @@ enum Bench {
         #[command(flatten)]
         settings: overlay::Settings,
     },
+    /// Answer each gRPC call with an endless stream; runs in the container
+    #[command(hide = true)]
+    SendStreams { port: u16 },
+    /// Read such a stream; print Mbit/s
+    #[command(hide = true)]
+    ReceiveStream { from: SocketAddr, seconds: u64 },
     /// Serve a thousand peers; print nothing
     #[command(hide = true)]
     Crowd { key: PathBuf },
@@ -262,6 +268,10 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::Answer { port, bytes } => return traffic::answer(port, bytes),
         Bench::Carry { device, key, peer, endpoint, own, theirs, settings } => {
             return overlay::carry(device, &key, &peer, endpoint, [own, theirs], settings);
+        }
+        Bench::SendStreams { port } => return overlay::send_streams(port),
+        Bench::ReceiveStream { from, seconds } => {
+            return overlay::receive_stream(from, Duration::from_secs(seconds));
         }
         Bench::Crowd { key } => return overlay::serve(&key),
         Bench::Players { engine, endpoint, seconds } => {

@@ -3,6 +3,7 @@
 
 mod cipher;
 mod crowd;
+mod lines;
 mod nat;
 mod near;
 mod players;
@@ -12,6 +13,7 @@ mod wire;
 use crate::report::{Aim, Row, median, middle};
 use anyhow::Context as _;
 pub(crate) use crowd::serve;
+pub(crate) use lines::{receive_stream, send_streams};
 pub(crate) use players::play;
 use std::collections::BTreeMap;
 use tunnel::{Carrier, Tunnel, requests};
@@ -68,6 +70,8 @@ pub(crate) enum Part {
     Peers,
     /// Paths through NAT and relays. Runs only when named, because it needs an optimised daemon
     Nat,
+    /// Transfers and requests over emulated internet lines. Runs only when named, like `nat`
+    Lines,
 }
 
 /// Runs all parts, or one.
@@ -90,6 +94,9 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     if only == Some(Part::Nat) {
         rows.extend(nat::rows(runs, seconds)?);
         rows.extend(near::rows(runs)?);
+    }
+    if only == Some(Part::Lines) {
+        rows.extend(lines::rows(runs, quick)?);
     }
     Ok(rows)
 }

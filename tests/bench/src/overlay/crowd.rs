@@ -73,7 +73,7 @@ impl Crowd {
         let wire = Wire::new(Link::Plain)?;
         let key = env::temp_dir().join(format!("shoal-bench-{}-crowd", std::process::id()));
         let mut crowd = Crowd { wire, key, processes: Vec::new() };
-        crowd.wire.run(0, &format!("ip route add {NETWORK} via {}", Wire::address(1)))?;
+        crowd.wire.run(0, &format!("ip route add {NETWORK} via {}", crowd.wire.address(1)))?;
         // Makes all addresses of the network the peers' own.
         crowd.wire.run(1, &format!("ip route add local {NETWORK} dev lo"))?;
         let me = env::current_exe()?.display().to_string();
@@ -85,7 +85,7 @@ impl Crowd {
     /// Returns the answered handshakes per CPU second of the engine.
     fn handshakes(&mut self, seconds: u64) -> anyhow::Result<f64> {
         let key = encode_public_key(&load_or_create_key(&self.key)?.public_key());
-        let engine = SocketAddr::from((Wire::address(0), PORT)).to_string();
+        let engine = SocketAddr::from((self.wire.address(0), PORT)).to_string();
         let mut players = self.wire.command(1, &env::current_exe()?.display().to_string());
         players.args(["players", &key, &engine, &seconds.to_string()]).stdout(Stdio::piped());
         self.processes.push(players.spawn()?);

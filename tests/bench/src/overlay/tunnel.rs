@@ -130,7 +130,7 @@ impl Tunnel<'_> {
         peer: &str,
     ) -> anyhow::Result<()> {
         let (wire, index, port) = (self.wire, self.index, PORT + u16::from(self.index));
-        let endpoint = SocketAddr::from((Wire::address(1 - end), port));
+        let endpoint = SocketAddr::from((wire.address(1 - end), port));
         let (device, peer_address) = (device(index, end), inside(index, 1 - end));
         let program = carrier.program()?.display().to_string();
         let installed = Command::new(&program).arg("--version").output();

@@ -1,9 +1,9 @@
 //! Two network namespaces joined by a veth pair. Dropping the value removes them.
 
 use anyhow::Context as _;
-use shoal_tests::Outcome;
+use shoal_tests::{Node, Outcome};
 use std::{
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     process::{Command, id},
 };
 
@@ -30,19 +30,20 @@ impl Link {
 
 pub(super) struct Wire {
     names: [String; 2],
+    addresses: [IpAddr; 2],
     pub(super) link: Link,
 }
 
 impl Wire {
     pub(super) fn new(link: Link) -> anyhow::Result<Wire> {
-        let names = ["a", "b"].map(|end| format!("shoal-bench-{}-{end}", id()));
-        let wire = Wire { names, link };
+        let addresses = [1, 2].map(|last| Ipv4Addr::new(192, 0, 2, last).into());
+        let wire = Wire { names: namespace_names(), addresses, link };
         let [a, b] = &wire.names;
         ip(&format!("netns add {a}"))?;
         ip(&format!("netns add {b}"))?;
         ip(&format!("-n {a} link add eth0 type veth peer name eth0 netns {b}"))?;
         for end in 0..2 {
-            let (name, address) = (&wire.names[end], Wire::address(end));
+            let (name, address) = (&wire.names[end], wire.address(end));
             ip(&format!("-n {name} addr add {address}/24 dev eth0"))?;
             ip(&format!("-n {name} link set eth0 mtu {} up", link.mtu() + 80))?;
             if link == Link::Cut {
@@ -54,8 +55,18 @@ impl Wire {
         Ok(wire)
     }
 
-    pub(super) fn address(end: usize) -> Ipv4Addr {
-        Ipv4Addr::new(192, 0, 2, end as u8 + 1)
+    /// Uses the namespaces and the link of two nodes, which outlive the value.
+    pub(super) fn between(first: &Node, second: &Node) -> anyhow::Result<Wire> {
+        let addresses = [first.addr(), second.addr()];
+        let wire = Wire { names: namespace_names(), addresses, link: Link::Plain };
+        for (name, node) in wire.names.iter().zip([first, second]) {
+            ip(&format!("netns attach {name} {}", node.holder()))?;
+        }
+        Ok(wire)
+    }
+
+    pub(super) fn address(&self, end: usize) -> IpAddr {
+        self.addresses[end]
     }
 
     /// Returns a command for a program at one end.
@@ -71,6 +82,10 @@ impl Wire {
         let mut command = self.command(end, words.next().context("an empty command line")?);
         Outcome::of(command.args(words))?.ok()
     }
+}
+
+fn namespace_names() -> [String; 2] {
+    ["a", "b"].map(|end| format!("shoal-bench-{}-{end}", id()))
 }
 
 fn ip(line: &str) -> anyhow::Result<()> {
