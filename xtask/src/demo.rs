@@ -35,9 +35,13 @@ pub(crate) fn bench(
             || ["scale", "change", "databases"].contains(&name),
         "only `kernel nodes`, `scale`, `change` and `databases` take --earlier"
     );
+    let runs_daemons = name == "overlay" && matches!(part.as_deref(), Some("nat" | "lines"));
     ensure!(
-        prebuilt.is_none() || ["footprint", "databases", "dns", "nodes", "runtime"].contains(&name),
-        "only `footprint`, `databases`, `dns`, `nodes` and `runtime` take --program"
+        prebuilt.is_none()
+            || runs_daemons
+            || ["footprint", "databases", "dns", "nodes", "runtime"].contains(&name),
+        "only `footprint`, `databases`, `dns`, `nodes`, `runtime`, `overlay nat` and `overlay lines` \
+         take --program"
     );
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.
@@ -55,7 +59,7 @@ pub(crate) fn bench(
         "placement" => setup::build_program("shoal-bench", "shoal-bench")?,
         // The overlay engine is part of the benchmark's program. The daemon is not built, as
         // optimising it takes long.
-        "overlay" if !matches!(part.as_deref(), Some("nat" | "lines")) => {
+        "overlay" if !runs_daemons => {
             setup::run(setup::Purpose::Bench)?;
             object::provide()?;
             setup::other_wireguards()?;

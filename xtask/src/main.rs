@@ -201,7 +201,8 @@ enum Task {
         /// or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
-        /// Of `footprint`, `databases`, `dns`, `nodes` or `runtime`: measure this program instead of building one
+        /// Of `footprint`, `databases`, `dns`, `nodes`, `runtime`, `overlay nat` or `overlay lines`: measure
+        /// this program instead of building one
         #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,
     },
