@@ -240,18 +240,6 @@ fn blocks_that_are_there_are_answered_whole() {
 }
 
 #[test]
-fn empty_reservations_are_left_out_only_on_request() {
-    let f = cluster();
-    let limits = json!({ "MemoryBytes": 64 << 20 });
-    let template = json!({ "ContainerSpec": { "Image": "i" }, "Resources": { "Limits": limits } });
-    let body = json!({ "Name": "web", "TaskTemplate": template });
-    assert_eq!(f.post("/services/create", body).status, 201);
-    let resources = |path| f.get(path).json()["Spec"]["TaskTemplate"]["Resources"].take();
-    assert_eq!(resources("/services/web"), json!({ "Limits": limits, "Reservations": {} }));
-    assert_eq!(resources("/services/web?insertDefaults=false"), json!({ "Limits": limits }));
-}
-
-#[test]
 fn credentials_without_a_name_are_none() {
     let f = cluster();
     let portainer = json!({ "username": "", "password": "", "serveraddress": "docker.io" });

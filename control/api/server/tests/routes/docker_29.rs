@@ -29,11 +29,13 @@ fn an_overlay_gets_a_subnet_by_its_size_and_reports_its_free_addresses() {
 }
 
 #[test]
-fn a_service_with_only_limits_gains_no_reservations() {
+fn only_limits_are_returned_if_the_client_declines_defaults() {
     let f = Fixture::new(MemorySwarm::three_nodes());
     let resources = json!({ "Limits": { "MemoryBytes": 64_000_000 } });
     let template = json!({ "ContainerSpec": { "Image": "web" }, "Resources": resources });
     let created = f.post("/services/create", json!({ "Name": "web", "TaskTemplate": template }));
     assert_eq!(created.status, 201, "{}", created.text);
-    assert_eq!(f.get("/services/web").json()["Spec"]["TaskTemplate"]["Resources"], resources);
+    let shown = |path| f.get(path).json()["Spec"]["TaskTemplate"]["Resources"].take();
+    assert_eq!(shown("/services/web?insertDefaults=false"), resources);
+    assert_eq!(shown("/services/web")["Reservations"], json!({}));
 }
