@@ -16,7 +16,8 @@ pub fn round_trip(tcp: &impl AsFd) -> io::Result<Duration> {
     // SAFETY: it consists of integers.
     let mut info: libc::tcp_info = unsafe { mem::zeroed() };
     let mut length = libc::socklen_t::try_from(size_of_val(&info)).map_err(io::Error::other)?;
-    let (fd, into) = (tcp.as_fd().as_raw_fd(), (&raw mut info).cast());
+    let fd = tcp.as_fd().as_raw_fd();
+    let into = (&raw mut info).cast();
     // SAFETY: the kernel writes at most `length` bytes.
     match unsafe { libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, into, &raw mut length) }
     {

@@ -1,4 +1,4 @@
-//! Whether a node starts an ended task again by itself, because no manager is reachable.
+//! Whether a node restarts an ended task automatically while no manager is reachable.
 //!
 //! The task keeps its id, so the managers find nothing that they have not ordered. They may have
 //! replaced it meanwhile, as they may any task on a silent node.
@@ -18,7 +18,7 @@ const MAX_DOUBLINGS: u64 = 6;
 /// How a task's container has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
-    /// By itself, with the exit code 0.
+    /// Its process exited with code 0.
     Complete,
     /// With an error, or because it was unhealthy or had lost its network.
     Failed,

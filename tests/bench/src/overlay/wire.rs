@@ -43,7 +43,8 @@ impl Wire {
         ip(&format!("netns add {b}"))?;
         ip(&format!("-n {a} link add eth0 type veth peer name eth0 netns {b}"))?;
         for end in 0..2 {
-            let (name, address) = (&wire.names[end], wire.address(end));
+            let name = &wire.names[end];
+            let address = wire.address(end);
             ip(&format!("-n {name} addr add {address}/24 dev eth0"))?;
             ip(&format!("-n {name} link set eth0 mtu {} up", link.mtu() + 80))?;
             if link == Link::Cut {

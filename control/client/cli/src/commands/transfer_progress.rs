@@ -9,7 +9,7 @@ use std::{
 
 /// Characters of the progress bar.
 const BAR: usize = 30;
-/// The rate is that of this recent time, so that it follows a line whose load changes.
+/// The rate is averaged over this window, so that it follows changes in the load of a line.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// Nodes report their progress in steps, so a shorter time gives no rate.
 const MIN_RATE_TIME: Duration = Duration::from_secs(2);
