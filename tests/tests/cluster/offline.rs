@@ -20,7 +20,7 @@ fn a_worker_without_a_manager_restarts_its_tasks_after_a_crash_and_after_a_power
          {pinned} --name site -p 8080:80 {WEB_IMAGE}
          {pinned} --name vault --secret word {WEB_IMAGE}
          {create} --constraint node.role==worker --name db --mount src=rows,dst=/rows {WEB_IMAGE}
-         {create} --constraint node.role==worker --name free {WEB_IMAGE}"
+         {create} --constraint node.role==worker --name free --mount dst=/scratch {WEB_IMAGE}"
     );
     sh(cluster.node(0), &script);
     for service in ["site", "vault", "db", "free"] {
@@ -28,6 +28,7 @@ fn a_worker_without_a_manager_restarts_its_tasks_after_a_crash_and_after_a_power
     }
     let worker = cluster.node(1);
     sh(worker, "shoal exec $(shoal ps -qf name=db) sh -c 'echo kept >/rows/row'");
+    sh(worker, "shoal exec $(shoal ps -qf name=free) sh -c 'echo unnamed >/scratch/note'");
     let serves = |cluster: &Cluster, running: &str| {
         let worker = cluster.node(1);
         sh_until(worker, RUNNING, running);
@@ -47,6 +48,7 @@ fn a_worker_without_a_manager_restarts_its_tasks_after_a_crash_and_after_a_power
     sh(worker, "shoal kill $(shoal ps -q)");
     serves(&cluster, "running: db free site vault.");
     assert_eq!(sh(worker, "shoal exec $(shoal ps -qf name=vault) cat /run/secrets/word"), "word");
+    assert_eq!(sh(worker, "cat volumes/*/_data/note"), "unnamed");
 
     cluster.reboot(&[1]).unwrap();
     serves(&cluster, "running: db site.");

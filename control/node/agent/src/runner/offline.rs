@@ -1,9 +1,14 @@
 //! Starts an ended task again while no manager is reachable. [`restart_delay`] decides.
 use super::{Order, RunnerContext, Stop};
 use crate::{files::needs_files, starts::Start};
+use shoal_containers::RuntimeError;
 use shoal_decisions::offline::{Ended, Ending, Hindrance, restart_delay};
 use shoal_model::{AssignedTask, FailureCause, TaskState, binds::mounts_of};
 use tokio::{sync::watch, time::timeout};
+
+/// The anonymous volumes of this many ended containers are kept, as Docker's default task history
+/// keeps them. A crash loop must not fill the disk with more.
+const KEPT_CONTAINERS: u64 = 5;
 
 impl RunnerContext {
     /// Returns when the task has ended in a way that the managers have to hear of.
@@ -24,6 +29,17 @@ impl RunnerContext {
             restarts += 1;
             tracing::warn!(task, restarts, "no manager is reachable: starting the task again");
             self.plane.detach(task).await;
+            if restarts <= KEPT_CONTAINERS
+                && let Some(id) = container.as_deref()
+            {
+                match self.runtime.remove(id, true).await {
+                    Ok(()) | Err(RuntimeError::NotFound { .. }) => *container = None,
+                    Err(error) => {
+                        tracing::error!(task, %error, "cannot replace the task's container");
+                        return outcome;
+                    }
+                }
+            }
             outcome = match self.start_container(&mut assigned, orders, container).await {
                 Ok(id) => self.supervise(&assigned, &id, orders, TaskState::Starting).await,
                 Err(stop) => Err(stop),
