@@ -27,21 +27,21 @@ pub use order::{
 };
 pub use plan::{Plan, Step, keep_anonymous_volumes, plan};
 pub use restores::{Target, choose_snapshot, target, trial_nodes};
-pub use retention::{Rule, expired};
+pub use retention::expired;
 pub use revived::revived;
 pub use sets::{restorable, saved_with, with_siblings};
 pub use succession::under_present_names;
 
-use crate::{
-    protection::{self, check_managers},
-    schedules::{Times, label},
-};
+use crate::protection::{self, Kind, check_managers};
 use contents::is_stopped;
-use retention::{is_in_doubt, retention};
-use shoal_labels::{BACKUP, BACKUP_EXCLUDE, BACKUP_KEEP};
+use retention::is_in_doubt;
+use shoal_labels::{BACKUP, BACKUP_EXCLUDE};
 use shoal_model::{
-    Change, Node, NodeState, Service, State, Timestamp,
-    backups::{Attempts, Enable, HISTORIES, History, Place, SETTINGS, STATE, Settings, is_named},
+    Change, Node, NodeState, Service, State, Times, Timestamp,
+    backups::{
+        Attempts, BackupPolicy, Enable, HISTORIES, History, Place, Rule, SETTINGS, STATE, Settings,
+        is_named, retention, times,
+    },
     binds::mounts_of,
     docker,
 };
@@ -116,14 +116,8 @@ pub fn enabled(state: &State, change: Enable) -> Result<Settings, String> {
     Ok(Settings { repository, state: schedule, keep, paused: false })
 }
 
-fn times(text: &str) -> Result<Times, String> {
-    let times = Times::parse(text.trim(), "UTC")?;
-    times.after(Timestamp(0)).ok_or("no date matches this schedule")?;
-    Ok(times)
-}
-
-pub(crate) fn schedule_of(spec: &docker::ServiceSpec) -> Option<&str> {
-    label(spec, BACKUP).filter(|text| !text.eq_ignore_ascii_case("none"))
+pub(crate) fn has_backups(service: &Service) -> bool {
+    Kind::Backups.is_on(&service.spec)
 }
 
 /// Checks the labels that ask for backups.
@@ -131,18 +125,15 @@ pub(crate) fn schedule_of(spec: &docker::ServiceSpec) -> Option<&str> {
 /// # Errors
 /// The message for the user.
 pub fn check_labels(state: &State, spec: &docker::ServiceSpec) -> Result<(), String> {
-    if let Some(keep) = label(spec, BACKUP_KEEP) {
-        label(spec, BACKUP)
-            .ok_or_else(|| format!("label {BACKUP_KEEP} needs {BACKUP}, such as @daily"))?;
-        retention(keep).map_err(|why| format!("invalid label {BACKUP_KEEP}={keep}: {why}"))?;
-    }
+    let policy = BackupPolicy::parse(&spec.labels).map_err(|error| error.to_string())?;
     if let Some(path) = data::excluded(spec).find(|path| !path.starts_with('/')) {
         return Err(format!(
             "invalid label {BACKUP_EXCLUDE}: {path} is not a path in the container"
         ));
     }
-    let Some(schedule) = schedule_of(spec) else { return Ok(()) };
-    times(schedule).map_err(|why| format!("invalid label {BACKUP}={schedule}: {why}"))?;
+    if policy.is_none() {
+        return Ok(());
+    }
     if may_have_unnamed_data(spec) {
         return check_managers(state, &format!("label {BACKUP}"));
     }
@@ -170,31 +161,32 @@ fn history(state: &State, series: &str) -> History {
 
 /// All series: the volumes by name, and then the state.
 pub fn series(state: &State, settings: &Settings) -> Vec<Series> {
-    let new = |name: String, schedule: &str, keep: &str| {
-        Some(Series {
-            history: history(state, &name),
-            name,
-            node: None,
-            place: None,
-            slot: 0,
-            keep: retention(keep).unwrap_or_default(),
-            times: times(schedule).ok()?,
-            is_outdated: false,
-        })
+    // A retention that only a later version can read deletes nothing.
+    let usual_keep = retention(&settings.keep).unwrap_or_default();
+    let new = |name: String, times: Times, keep: &[Rule]| Series {
+        history: history(state, &name),
+        name,
+        node: None,
+        place: None,
+        slot: 0,
+        keep: keep.to_vec(),
+        times,
+        is_outdated: false,
     };
     let mut all = Vec::new();
     for service in state.services.values() {
-        let Some(schedule) = schedule_of(&service.spec) else { continue };
-        let keep = label(&service.spec, BACKUP_KEEP).unwrap_or(&settings.keep);
+        let Some(policy) = &state.service_config(&service.id).backups else { continue };
+        let keep = policy.keep.as_ref().unwrap_or(&usual_keep);
         for data in data::of_service(state, service, settings.paused) {
-            let Some(series) = new(data.series, schedule, keep) else { continue };
+            let series = new(data.series, policy.times.clone(), keep);
             let node = data.node.map(|node| node.id.clone());
             all.push(Series { node, place: Some(data.place), slot: data.slot, ..series });
         }
     }
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all.dedup_by(|a, b| a.name == b.name);
-    if let Some(series) = new(STATE.to_owned(), &settings.state, &settings.keep) {
+    if let Ok(times) = times(&settings.state) {
+        let series = new(STATE.to_owned(), times, &usual_keep);
         let runs = |name: &String| state.service_named(name).is_some_and(|it| !is_stopped(it));
         all.push(Series { is_outdated: series.history.saved.stopped.iter().any(runs), ..series });
     }

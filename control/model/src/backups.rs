@@ -1,6 +1,8 @@
 //! Scheduled backups of volumes and of the cluster's state.
+mod labels;
 mod parts;
 
+pub use labels::{BackupLabelError, BackupPolicy, InvalidRetention, Rule, retention, times};
 pub use parts::{Captured, Installed, MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES, Part, Place};
 
 use crate::{Content, RecordKind, Timestamp};

@@ -21,6 +21,7 @@ mod clients;
 mod comparable;
 mod control;
 pub mod copies;
+mod cron;
 pub mod data;
 mod dependency;
 pub mod engines;
@@ -63,6 +64,7 @@ mod readiness;
 mod reconnect;
 mod rows;
 mod scaling;
+mod schedule;
 pub mod scrapes;
 mod service_config;
 mod shared;
@@ -98,6 +100,7 @@ pub use comparable::{USER_MAPS, comparable};
 pub use control::{
     ControlError, ErrorKind, LogLine, LogOptions, LogSelector, OUT_OF_SEQUENCE, Rotations,
 };
+pub use cron::{Times, TimesError};
 pub use dependency::{
     Content, Dependency, DependencyKind, DependencySpec, MAX_CONFIG_SIZE, MAX_SECRET_SIZE, Payload,
     Reference, container_references, file_references, needs, references,
@@ -165,6 +168,7 @@ pub use scaling::{
     MAX_REPLICAS, SCALE_CPU_LABEL, Scaling, ScalingError, connections_wait, replicas_of,
     scaling_warnings, set_replicas, with_scaled_replicas,
 };
+pub use schedule::{Schedule, ScheduleError, ScheduleRequest};
 pub use service_config::{ConfigError, ServiceConfig};
 pub use shared::{Services, SharedMap, Tasks};
 pub use sharing::{NodeAbilities, PlacementGroup, SharedNetwork};

@@ -327,19 +327,19 @@ impl ServiceOptions {
     fn set(&mut self, label: &str, value: &str) -> Result<(), OptionError> {
         let refused =
             |label, allowed| OptionError::Value { label, value: value.to_owned(), allowed };
+        let not_a_word = |label| OptionError::Type(InvalidValue::new(label, value));
         let word = shoal_labels::word(value);
         match label {
             ALGORITHM => {
-                let allowed = "p2c (the default), round-robin, random or hash";
                 let value = if word == MAGLEV { Algorithm::Hash.as_str() } else { &word };
                 let named = Algorithm::ALL.into_iter().find(|one| one.as_str() == value);
-                self.algorithm = named.ok_or_else(|| refused(ALGORITHM, allowed))?;
+                self.algorithm = named.ok_or_else(|| not_a_word(ALGORITHM))?;
             }
             AFFINITY => {
                 self.affinity = match word.as_str() {
                     "client-ip" => Some(DEFAULT_AFFINITY),
                     "none" => None,
-                    _ => return Err(refused(AFFINITY, "client-ip or none")),
+                    _ => return Err(not_a_word(AFFINITY)),
                 }
             }
             AFFINITY_TIMEOUT => {
@@ -351,7 +351,7 @@ impl ServiceOptions {
                 self.near_limit = match word.as_str() {
                     "near" => Some(DEFAULT_SPILL_AT),
                     "none" => None,
-                    _ => return Err(refused(PREFER, "near or none")),
+                    _ => return Err(not_a_word(PREFER)),
                 }
             }
             SPILL_AT => {
@@ -363,7 +363,7 @@ impl ServiceOptions {
                 self.transport = match word.as_str() {
                     "tunnel" => Transport::Tunnel,
                     "direct" => Transport::Direct,
-                    _ => return Err(refused(TRANSPORT, "tunnel (the default) or direct")),
+                    _ => return Err(not_a_word(TRANSPORT)),
                 }
             }
             CANARY_OF => {

@@ -1,9 +1,11 @@
 //! A service's labels as typed settings. The state parses them once for each specification.
 use crate::{
-    OptionError, Scaling, ScalingError, Service, ServiceOptions, Tolerance,
+    OptionError, Scaling, ScalingError, ScheduleRequest, Service, ServiceOptions, Tolerance,
+    backups::{BackupLabelError, BackupPolicy},
     docker::ServiceSpec,
     key::IdKey,
     scrapes::{InvalidEndpoint, MetricsEndpoint},
+    standby,
 };
 use shoal_labels::{Failover, InvalidValue, START_TIMEOUT, VERIFY, parse_time, read};
 use std::{
@@ -24,6 +26,12 @@ pub struct ServiceConfig {
     pub tolerance: Option<Tolerance>,
     /// Set if Prometheus scrapes its tasks.
     pub metrics: Option<MetricsEndpoint>,
+    /// Set if it runs at certain times.
+    pub schedule: Option<ScheduleRequest>,
+    /// Set if its volumes are backed up.
+    pub backups: Option<BackupPolicy>,
+    /// Set if a second node keeps a copy of its volumes.
+    pub standby: Option<standby::Policy>,
 }
 
 /// Why a service's labels are rejected.
@@ -41,6 +49,12 @@ pub enum ConfigError {
     /// The metrics label is invalid.
     #[error(transparent)]
     Metrics(#[from] InvalidEndpoint),
+    /// A label for backups is invalid.
+    #[error(transparent)]
+    Backups(#[from] BackupLabelError),
+    /// A label for a standby is invalid.
+    #[error(transparent)]
+    Standby(#[from] standby::PolicyError),
     /// A job asks for verified updates.
     #[error("label {VERIFY}: a job is not updated in steps")]
     VerifiedJob,
@@ -57,6 +71,9 @@ impl ServiceConfig {
             metrics: MetricsEndpoint::of(spec)?,
             scaling: Scaling::parse(spec)?,
             tolerance: Tolerance::of(spec)?,
+            schedule: ScheduleRequest::of(spec),
+            backups: BackupPolicy::parse(&spec.labels)?,
+            standby: standby::Policy::parse(&spec.labels)?,
         };
         // Only validated here, because their readers have no access to the state.
         Failover::read(&spec.labels)?;
@@ -72,6 +89,9 @@ impl ServiceConfig {
             scaling: Scaling::of(spec),
             tolerance: Tolerance::of(spec).ok().flatten(),
             metrics: MetricsEndpoint::of(spec).ok().flatten(),
+            schedule: ScheduleRequest::of(spec),
+            backups: BackupPolicy::of_accepted(&spec.labels).ok().flatten(),
+            standby: standby::Policy::parse(&spec.labels).ok().flatten(),
         }
     }
 }
@@ -140,10 +160,25 @@ mod tests {
     }
 
     #[test]
+    fn a_stored_retention_that_is_unreadable_keeps_the_backups_and_all_snapshots() {
+        let labels = [("shoal.backup", "@daily"), ("shoal.backup.keep", "decades=2")];
+        assert!(matches!(ServiceConfig::parse(&spec(&labels)), Err(ConfigError::Backups(_))));
+        let mut state = State::default();
+        store(&mut state, &labels);
+        assert_eq!(state.service_config("id").backups.as_ref().unwrap().keep, Some(Vec::new()));
+    }
+
+    #[test]
     fn an_invalid_label_is_rejected_by_name() {
-        for label in
-            ["failover", "start.timeout", "lb.wait", "scale.max", "update.verify", "metrics"]
-        {
+        for label in [
+            "failover",
+            "start.timeout",
+            "lb.wait",
+            "scale.max",
+            "update.verify",
+            "metrics",
+            "standby",
+        ] {
             let label = format!("shoal.{label}");
             let error = ServiceConfig::parse(&spec(&[(&label, "soon")])).unwrap_err().to_string();
             assert!(error.starts_with(&format!("label {label}: \"soon\"")), "{error}");

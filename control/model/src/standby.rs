@@ -1,4 +1,8 @@
 //! Standby copies of volumes: what the managers store, and what they exchange with the nodes.
+mod labels;
+
+pub use labels::PolicyError;
+
 use crate::{AssignedTask, RecordKind, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::{

@@ -1,5 +1,7 @@
 //! Labels whose value is one of several words, each as an enum. The table lists the same words.
-use crate::{ANONYMOUS, BINDS, FAILOVER, InvalidValue, LabelMap, REBALANCE, WATCH, word};
+use crate::{
+    ANONYMOUS, BINDS, FAILOVER, InvalidValue, LabelMap, REBALANCE, SCHEDULE_OVERLAP, WATCH, word,
+};
 
 macro_rules! choices {
     ($(
@@ -69,6 +71,16 @@ choices! {
         Once = "once",
         /// Never.
         Off = "false",
+    }
+
+    /// What happens when a run is due and the last one has not ended.
+    Overlap for SCHEDULE_OVERLAP {
+        /// The new run is left out.
+        Skip = "skip",
+        /// The last run is stopped.
+        Replace = "replace",
+        /// Both run.
+        Allow = "allow",
     }
 
     /// Whether a single replica stays with its writable host paths.

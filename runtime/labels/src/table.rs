@@ -1,6 +1,6 @@
 //! All labels. `SHOAL_WRITE_DOCS=1 cargo test -p shoal-labels` writes the manual's tables from them.
 use crate::{
-    Anonymous, Binds, Failover, Label, LabelClass, Place, Rebalance,
+    Anonymous, Binds, Failover, Label, LabelClass, Overlap, Place, Rebalance,
     Type::{self, Form, Integer, Milliseconds, Seconds, Time, Words},
     Watch,
 };
@@ -188,7 +188,7 @@ labels! {
             "a second node keeps a [copy of its volumes](../data/standby.md), synced at this interval";
         STANDBY_TAKEOVER "shoal.standby.takeover" [Service] GUARD Kept Time("two intervals and at least `30s`, up to `168h`"), "manual only",
             "that node [takes over automatically](../data/standby.md#automatic-failover) if its copy is no older than this";
-        STANDBY_PAUSE "shoal.standby.pause" [Service] PLAIN Kept Time("`1ms` to `1m`"), "`2s`",
+        STANDBY_PAUSE "shoal.standby.pause" [Service] PLAIN Kept Milliseconds { least: 1, most: 60_000 }, "`2s`",
             "a sync that would freeze the task for longer fails";
         BACKUP "shoal.backup" [Service] GUARD Kept Form("as `shoal.schedule`, in UTC or after `CRON_TZ=ZONE`; `none`"), "`none`",
             "when its volumes are [backed up](../data/backup-restore.md)";
@@ -204,7 +204,7 @@ labels! {
         SCHEDULE_TIME_ZONE "shoal.schedule.timezone" [Service] PLAIN Free
             Form("an IANA time zone; the database is built in"), "`UTC`",
             "the schedule's time zone";
-        SCHEDULE_OVERLAP "shoal.schedule.overlap" [Service] PLAIN Free Words(&["skip", "replace", "allow"]), "`skip`",
+        SCHEDULE_OVERLAP "shoal.schedule.overlap" [Service] PLAIN Free Words(Overlap::WORDS), "`skip`",
             "if the last run has not finished: skip this one, replace that one, or allow up to 10";
     }
     "foreign" {
@@ -221,7 +221,7 @@ labels! {
             "when the service runs";
         CRONJOB_SKIP_RUNNING "swarm.cronjob.skip-running" [Service] PLAIN Free Form("`true`, `false`"), "`false`",
             "a run is skipped while the previous run is still active";
-        CRONJOB_REPLICAS "swarm.cronjob.replicas" [Service] PLAIN Free Form("`1` to `10000`"), "`1`",
+        CRONJOB_REPLICAS "swarm.cronjob.replicas" [Service] PLAIN Free Integer { least: 1, most: MAX_REPLICAS }, "`1`",
             "the tasks of a run";
     }
     "sharing" {

@@ -91,7 +91,8 @@ pub struct InvalidValue {
 }
 
 impl InvalidValue {
-    pub(crate) fn new(label: &'static str, value: &str) -> InvalidValue {
+    /// The error for a value of this label, which says what its row allows.
+    pub fn new(label: &'static str, value: &str) -> InvalidValue {
         InvalidValue { label, value: value.to_owned(), allowed: type_of(label).hint() }
     }
 }
@@ -104,6 +105,18 @@ fn type_of(label: &str) -> Type {
 pub trait LabelMap {
     /// The value of the label with this name.
     fn value(&self, name: &str) -> Option<&str>;
+
+    /// The value without spaces and quotes around it. An empty value, as from an unset variable,
+    /// counts as no label.
+    fn text(&self, name: &str) -> Option<&str> {
+        let value = self.value(name)?.trim().trim_matches(['"', '\'']);
+        (!value.is_empty()).then_some(value)
+    }
+
+    /// As [`LabelMap::text`], for a label that the word `none` turns off.
+    fn text_unless_none(&self, name: &str) -> Option<&str> {
+        self.text(name).filter(|text| !text.eq_ignore_ascii_case("none"))
+    }
 }
 
 impl<S: BuildHasher> LabelMap for HashMap<String, String, S> {

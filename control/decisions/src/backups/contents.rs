@@ -1,5 +1,5 @@
 //! Records what a backup holds, and notices one that may lack the data.
-use super::{history, schedule_of};
+use super::{has_backups, history};
 use shoal_model::{
     Change, Mode, Service, State, Timestamp,
     backups::{Attempts, HISTORIES, IMAGES, Images, STATE, Saved},
@@ -75,5 +75,5 @@ pub(super) fn is_stopped(service: &Service) -> bool {
 /// Names of the services with backups that have 0 replicas, as they do during a restore.
 pub fn stopped_services(state: &State) -> Vec<String> {
     let stopped = state.services.values().filter(|service| is_stopped(service));
-    stopped.filter(|it| schedule_of(&it.spec).is_some()).map(|it| it.name().to_owned()).collect()
+    stopped.filter(|service| has_backups(service)).map(|it| it.name().to_owned()).collect()
 }

@@ -1,5 +1,5 @@
 //! What operators see of backups.
-use super::{Series, Work, gaps, schedule_of, series, settings};
+use super::{Series, Work, gaps, has_backups, series, settings};
 use crate::{
     diagnosis::{finding, list},
     protection::{claimed_by_slot, utc},
@@ -59,7 +59,7 @@ pub fn findings(state: &State, now: Timestamp) -> Vec<Finding> {
     let mut found = Vec::from_iter(unprotected(state));
     found.extend(gaps::of_standbys(state));
     match settings(state) {
-        None => found.extend(named(state, |it| schedule_of(&it.spec).is_some()).map(|names| {
+        None => found.extend(named(state, has_backups).map(|names| {
             overdue(
                 format!("backups are not enabled, but these services have backup labels: {names}"),
                 "enable them: `shoal backup enable --repository LOCATION --password-file FILE`",

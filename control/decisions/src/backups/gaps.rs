@@ -2,7 +2,7 @@
 use super::{
     Series,
     data::{is_excluded, is_on_network, kept_path, knows_sets, node_of, with_mounts},
-    schedule_of,
+    has_backups,
 };
 use crate::{
     diagnosis::{finding, list},
@@ -175,7 +175,7 @@ fn report(
 
 /// A warning for each service whose backups leave out some of its data.
 pub(super) fn of_backups(state: &State, all: &[Series]) -> Vec<Finding> {
-    let services = state.services.values().filter(|it| schedule_of(&it.spec).is_some());
+    let services = state.services.values().filter(|service| has_backups(service));
     let found = services.filter_map(|service| {
         let left_out = not_saved(state, service, all);
         report(state, Fault::BackupIncomplete, service, "the service's backups leave out", left_out)

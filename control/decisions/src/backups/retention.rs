@@ -4,7 +4,6 @@ use super::{
     Series,
     sets::{Sets, owner},
 };
-use jiff::tz::TimeZone;
 use shoal_model::{
     State, Timestamp,
     backups::{HISTORIES, History, IMAGE_PREFIX, STATE, Stored},
@@ -16,54 +15,6 @@ use std::{
 
 /// Younger snapshots always stay, so a backup after an accident does not replace that day's good one.
 const RECENT: Duration = Duration::from_secs(2 * 86_400);
-/// Each period, with a time format that is equal within it.
-const PERIODS: [(&str, &str); 6] = [
-    ("last", "%F %T%.f"),
-    ("hourly", "%F %H"),
-    ("daily", "%F"),
-    ("weekly", "%G %V"),
-    ("monthly", "%Y %m"),
-    ("yearly", "%Y"),
-];
-
-/// Keeps the newest snapshot of each of the last `count` periods that have one.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Rule {
-    format: &'static str,
-    count: usize,
-}
-
-pub(super) fn retention(text: &str) -> Result<Vec<Rule>, String> {
-    let text = shoal_labels::word(text);
-    let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty() && text != "all");
-    rules.map(Rule::parse).collect::<Option<_>>().ok_or_else(|| {
-        let periods = PERIODS.map(|(name, _)| name).join(", ");
-        format!("expected all, or counts such as daily=7,weekly=4 of: {periods}")
-    })
-}
-
-impl Rule {
-    fn parse(text: &str) -> Option<Rule> {
-        let (period, count) = text.split_once('=')?;
-        let (_, format) = PERIODS.into_iter().find(|(name, _)| *name == period.trim())?;
-        let count = count.trim().parse::<u16>().ok()?.into();
-        (count > 0).then_some(Rule { format, count })
-    }
-
-    /// `times` are in the order in which the snapshots were made.
-    fn kept(self, times: &[Timestamp]) -> Vec<Timestamp> {
-        let mut periods = BTreeSet::new();
-        let mut kept = Vec::from_iter(times.iter().rev().copied());
-        kept.retain(|time| {
-            let time = jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default();
-            periods.insert(TimeZone::UTC.to_datetime(time).strftime(self.format).to_string())
-        });
-        // As in restic, the oldest one stays while the count is not used up.
-        kept.extend(times.first());
-        kept.truncate(self.count);
-        kept
-    }
-}
 
 /// Whether the newest snapshots may be damaged or lack the data.
 pub(super) fn is_in_doubt(history: &History) -> bool {

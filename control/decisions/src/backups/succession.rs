@@ -96,7 +96,7 @@ fn heir<'a>(state: &'a State, series: &str, left: &History) -> Option<&'a Servic
         of_set.all(|(other, history)| has_data(state, service, other, history))
     };
     let services = state.services.values().filter(|service| {
-        super::schedule_of(&service.spec).is_some()
+        super::has_backups(service)
             && has_data(state, service, series, left)
             && (HISTORIES.bytes(state, &renamed(series, service.name())).is_none()
                 || has_everything(service))

@@ -1,6 +1,6 @@
 //! Scheduled jobs whose runs fail or are left out.
 use super::{finding, plural};
-use crate::schedules::Schedule;
+use crate::schedules::schedule_of;
 use shoal_labels::SCHEDULE_OVERLAP;
 use shoal_model::{Fault, Finding, Service, Severity, State, TaskState};
 
@@ -17,7 +17,8 @@ pub(super) fn fault(state: &State, service: &Service) -> Option<Finding> {
         Some(Finding { since, ..found })
     };
     let Some(status) = service.schedule() else {
-        let what = format!("the service never runs: {}", Schedule::of(state, &service.spec).err()?);
+        let error = schedule_of(state, service)?.as_ref().err()?;
+        let what = format!("the service never runs: {error}");
         return warning(what, "correct the label".to_owned(), None);
     };
     let ended =

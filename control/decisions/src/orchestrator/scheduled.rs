@@ -1,6 +1,7 @@
 //! Jobs on a schedule. Each run is an iteration, and the tasks of earlier runs stay as history.
 use super::{jobs, plan::Plan, reaper, slots};
-use crate::schedules::{Overlap, Schedule, is_cronjob};
+use crate::schedules::schedule_of;
+use shoal_labels::Overlap;
 use shoal_model::{JobStatus, Mode, Service, TaskState, Timestamp};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,15 +14,16 @@ const MAX_OVERLAPPING: usize = 10;
 
 /// Returns whether the service is dealt with.
 pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
-    if is_cronjob(&service.spec) {
+    let request = &plan.state.service_config(&service.id).schedule;
+    if request.as_ref().is_some_and(|request| request.is_foreign) {
         plan.is_due(plan.now.after(CRONJOB_CHECK));
     }
-    let Ok(Some(schedule)) = Schedule::of(plan.state, &service.spec) else {
+    let Some(Ok(schedule)) = schedule_of(plan.state, service) else {
         return service.schedule().inspect(|_| end_schedule(plan, service)).is_some();
     };
     let (mut job, now) = (service.job_status.unwrap_or_default(), plan.wall);
     let mut status = job.schedule.unwrap_or_default();
-    let next = || schedule.after(now).unwrap_or(Timestamp(i64::MAX));
+    let next = || schedule.times.after(now).unwrap_or(Timestamp(i64::MAX));
     if job.schedule.is_none()
         || (status.digest, status.replicas) != (schedule.digest, schedule.replicas)
     {
@@ -29,7 +31,11 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
             (schedule.digest, schedule.replicas, next());
     } else if job.last_execution > now.after(WRONG_CLOCK) {
         (job.last_execution, status.next) = (now, next());
-    } else if schedule.after(now.after(WRONG_CLOCK)).is_some_and(|latest| status.next > latest) {
+    } else if schedule
+        .times
+        .after(now.after(WRONG_CLOCK))
+        .is_some_and(|latest| status.next > latest)
+    {
         tracing::debug!(
             service = service.name(),
             "a clock that was ahead has planned the next run"

@@ -1,6 +1,8 @@
 //! The two kinds of protection, and their labels.
 use crate::schedules::label;
-use shoal_labels::{BACKUP, BACKUP_EXCLUDE, BACKUP_KEEP, STANDBY, STANDBY_PAUSE, STANDBY_TAKEOVER};
+use shoal_labels::{
+    BACKUP, BACKUP_EXCLUDE, BACKUP_KEEP, LabelMap as _, STANDBY, STANDBY_PAUSE, STANDBY_TAKEOVER,
+};
 use shoal_model::{data::DataId, docker::ServiceSpec};
 use std::{collections::BTreeMap, fmt};
 
@@ -46,11 +48,11 @@ impl Kind {
     }
 
     pub(crate) fn is_declined(self, spec: &ServiceSpec) -> bool {
-        label(spec, self.switch()).is_some_and(|value| value.eq_ignore_ascii_case("none"))
+        self.is_mentioned(spec) && !self.is_on(spec)
     }
 
     pub(crate) fn is_on(self, spec: &ServiceSpec) -> bool {
-        self.is_mentioned(spec) && !self.is_declined(spec)
+        spec.labels.text_unless_none(self.switch()).is_some()
     }
 
     pub(super) fn labels_of(self, spec: &ServiceSpec) -> Labels {

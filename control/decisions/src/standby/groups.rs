@@ -1,8 +1,5 @@
 //! The volumes that labels want copied, and the nodes that suit them.
-use super::{
-    live_pairs,
-    policy::{policy, safest},
-};
+use super::{live_pairs, policy::safest};
 use crate::{
     protection::{self, Kind, check_version},
     volumes::{
@@ -14,7 +11,6 @@ use shoal_model::{
     DataFormat, Node, RecordError, Role, Service, State,
     bugs::{self, Bug},
     data::DataId,
-    docker,
     protection::PROTECTIONS,
     standby::{Pair, Policy},
 };
@@ -60,7 +56,7 @@ pub(super) fn groups(state: &State) -> Vec<Group<'_>> {
 fn by_labels(state: &State) -> Vec<Group<'_>> {
     let mut all = Vec::new();
     for service in state.services.values() {
-        let Ok(Some(policy)) = policy(&service.spec) else { continue };
+        let Some(policy) = state.service_config(&service.id).standby else { continue };
         for slot in protection::claimed_by_slot(state, service) {
             let Some(&(_, writer)) = slot.first() else { continue };
             let here = slot.into_iter().filter(|(_, node)| is_same(*node, writer));
@@ -75,8 +71,7 @@ fn by_labels(state: &State) -> Vec<Group<'_>> {
 /// A volume keeps its standby between `stack rm` and the next deployment.
 fn by_records(state: &State) -> Vec<Group<'_>> {
     let groups = PROTECTIONS.values(state).into_iter().filter_map(|record| {
-        let labels = Some(record.labels.into_iter().collect());
-        let policy = policy(&docker::ServiceSpec { labels, ..Default::default() }).ok()??;
+        let policy = Policy::parse(&record.labels).ok()??;
         let claims = current_claims(state, &record.volume).into_iter();
         let (_, writer) = claims.min_by_key(|(claim, _)| claim.service != record.service)?;
         can_be_copied(writer, &record.volume).then(|| Group {
@@ -120,7 +115,8 @@ impl<'a> Group<'a> {
             }
             self.volumes = together.volumes.into_iter().collect();
         }
-        let policies = self.services.iter().filter_map(|service| policy(&service.spec).ok()?);
+        let policies =
+            self.services.iter().filter_map(|service| state.service_config(&service.id).standby);
         self.policy = policies.reduce(safest).unwrap_or(self.policy);
     }
 

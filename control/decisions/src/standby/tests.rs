@@ -44,8 +44,8 @@ fn labels_are_read_as_people_write_them_and_wrong_ones_name_the_cause() {
     };
     assert_eq!(check("shoal.standby= \"1M\"\r"), Ok(()));
     for (labels, words) in [
-        ("shoal.standby=true", "from 1s to 24h"),
-        ("shoal.standby=-1m", "from 1s to 24h"),
+        ("shoal.standby=true", "1s to 24h"),
+        ("shoal.standby=-1m", "1s to 24h"),
         ("shoal.standby.takeover=5m", "needs shoal.standby"),
         ("shoal.standby=5m;shoal.standby.takeover=5m", "from 10m"),
     ] {

@@ -80,7 +80,7 @@ fn a_refusal_names_the_label_and_what_is_allowed() {
         (CANARY_OF, "a b", "the name of a service"),
         (CANARY_WEIGHT, "101", "0 to 100"),
         (CANARY_WEIGHT, "10", "without shoal.lb.canary-of"),
-        (TRANSPORT, "ipip", "tunnel (the default) or direct"),
+        (TRANSPORT, "ipip", "tunnel or direct"),
         (ALLOW_FROM, "a;b", "service names"),
         (PORTS, "http", "port names"),
         (PORTS, "80=80", "port names"),

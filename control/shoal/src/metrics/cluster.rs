@@ -1,7 +1,7 @@
 //! Metrics of the cluster, on a manager.
 use super::Families;
 use prometheus::Registry;
-use shoal_labels::{STANDBY, parse_time};
+use shoal_labels::STANDBY;
 use shoal_manager::Manager;
 use shoal_model::{
     ServiceTaskCounts, State, TaskState,
@@ -9,7 +9,7 @@ use shoal_model::{
     backups::BackupOverview,
     floating::AddressStatus,
     protection::{PROTECTIONS, Protection},
-    standby::StandbyStatus,
+    standby::{Policy, StandbyStatus},
 };
 use shoal_routes::CertificateStatus;
 use std::collections::BTreeMap;
@@ -91,9 +91,9 @@ pub(super) fn standbys(
             let labels = [volume.as_str(), pair.standby.as_str(), service];
             ready.with_label_values(&labels).set(pair.age.is_some().into());
             if let Some(protection) = protection
-                && let Ok(interval) = parse_time(STANDBY, &protection.labels[STANDBY])
+                && let Ok(Some(policy)) = Policy::parse(&protection.labels)
             {
-                intervals.with_label_values(&labels).set(interval.as_secs().try_into()?);
+                intervals.with_label_values(&labels).set(policy.interval.as_secs().try_into()?);
             }
             if let Some(age) = pair.age {
                 ages.with_label_values(&labels).set(age.try_into()?);
