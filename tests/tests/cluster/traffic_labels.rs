@@ -4,11 +4,12 @@ use crate::fixture::{own_swarm, sh, sh_fails};
 use anyhow::ensure;
 use shoal_labels::{
     AFFINITY, ALGORITHM, ALLOW_CLIENTS, ALLOW_FROM, CANARY_OF, CHECK, DENY_CLIENTS, Effect,
-    FrontendKind, GROUP, PREFER, PREFER_LOCAL, TRAFFIC_LABELS, TrafficLabel, WAIT,
+    FrontendKind, GROUP, PREFER, PREFER_LOCAL, SECOND_CHECK, TRAFFIC_LABELS, TrafficLabel, WAIT,
 };
 use shoal_tests::{Cluster, RunningTask, WEB_IMAGE, patiently, wait_for};
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpStream},
+    thread,
     time::Duration,
 };
 
@@ -19,6 +20,11 @@ const SERVER: &str = "mkdir /site; hostname >/site/index.html; touch /site/$(hos
     httpd -p 80 -h /site; httpd -f -p 81 -h /site";
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 const BASE_CHECK: &str = "http:80/";
+const FAILING_CHECK: &str = "http:80/missing";
+/// Added to each direction of the callers' node, so that only its own task is near.
+const DISTANCE: Duration = Duration::from_millis(8);
+/// A connection that does not wait is refused long before this.
+const HELD: Duration = Duration::from_millis(500);
 
 /// The pages that were served, up to the first failed request.
 type Pages = Vec<String>;
@@ -34,9 +40,8 @@ fn all_from(host: &str, pages: &Pages) -> bool {
     pages.len() == COUNT && pages.iter().all(|page| page == host)
 }
 
-/// `None` for the labels that need another cluster, and have their own tests.
-fn case(label: &str) -> Option<Case> {
-    let of_web = |value, holds| Some(Case { service: "web", value, holds });
+fn case(label: &str) -> Case {
+    let of_web = |value, holds| Case { service: "web", value, holds };
     let rejects: fn(FrontendKind, &Pages) -> bool = |_, pages| pages.is_empty();
     match label {
         ALGORITHM => of_web("round-robin", |_, pages| {
@@ -47,19 +52,19 @@ fn case(label: &str) -> Option<Case> {
             of_web("client-ip", |_, pages| pages.first().is_some_and(|one| all_from(one, pages)))
         }
         PREFER_LOCAL => of_web("true", |_, pages| all_from("node3", pages)),
+        PREFER => of_web("near", |_, pages| all_from("node3", pages)),
         CHECK => of_web("http:80/node2", |kind, pages| match kind {
             FrontendKind::HostPort => pages.is_empty(),
             _ => all_from("node2", pages),
         }),
-        CANARY_OF => Some(Case {
+        CANARY_OF => Case {
             service: "next",
             value: "web -l shoal.lb.canary-weight=100",
             holds: |_, pages| all_from("next", pages),
-        }),
+        },
         ALLOW_FROM => of_web("nobody", rejects),
         ALLOW_CLIENTS => of_web("203.0.113.0/24", rejects),
         DENY_CLIENTS => of_web("0.0.0.0/0", rejects),
-        PREFER | WAIT | GROUP => None,
         other => panic!("{other} needs a case"),
     }
 }
@@ -168,6 +173,96 @@ impl Scene {
         }
         sh(self.cluster.node(0), &reset);
     }
+
+    fn walk_at_a_distance(&self, label: &TrafficLabel) {
+        let _delay = self.cluster.delay(2, DISTANCE).unwrap();
+        sh(self.cluster.node(0), "shoal overlay check");
+        self.walk(label, case(label.name));
+    }
+
+    fn set_checks(&self, check: &str) {
+        let labels = format!("--label-add {CHECK}={check} --label-add {SECOND_CHECK}={check}");
+        sh(self.cluster.node(0), &format!("shoal service update -d {labels} web"));
+    }
+
+    /// One request, without a limit on its time.
+    fn is_served(&self, kind: FrontendKind) -> bool {
+        let node = self.cluster.node(2).addr();
+        let get = |url: String| {
+            let script = format!("wget -qO- {url}");
+            self.cluster.exec(&self.caller, &script).unwrap().stdout.starts_with("node")
+        };
+        let visit = |port: u16| {
+            let response = self.cluster.client(0).http_get(&format!("http://{node}:{port}/"));
+            response.is_ok_and(|response| response.status == 200)
+        };
+        match kind {
+            FrontendKind::Vip => get("web".to_owned()),
+            FrontendKind::SecondName => get("web-read".to_owned()),
+            FrontendKind::TaskAddress => get(self.task_address.to_string()),
+            FrontendKind::MeshPort => get("web:81".to_owned()),
+            FrontendKind::PublishedPort => visit(8080),
+            FrontendKind::HostPort => visit(9090),
+            FrontendKind::Route => visit(80),
+        }
+    }
+
+    /// Requests that arrive while no task is ready are served once one is.
+    fn walk_wait(&self, label: &TrafficLabel) {
+        let manager = self.cluster.node(0);
+        let applies = |kind: &FrontendKind| label.effect(*kind) == Effect::Applies;
+        let kinds = Vec::from_iter(FrontendKind::ALL.into_iter().filter(applies));
+        self.set_checks(FAILING_CHECK);
+        for &kind in &kinds {
+            self.expect(&format!("no traffic without {WAIT}"), kind, Pages::is_empty);
+        }
+        sh(manager, &format!("shoal service update -d --label-add {WAIT}=2m web"));
+        wait_for("the label on the callers' node", patiently(), || {
+            let listed = sh(self.cluster.node(2), "shoal lb inspect web");
+            ensure!(listed.contains(WAIT), "{listed}");
+            Ok(())
+        })
+        .unwrap();
+        thread::scope(|scope| {
+            let request = |&kind| (kind, scope.spawn(move || self.is_served(kind)));
+            thread::sleep(HELD);
+            let requests = Vec::from_iter(kinds.iter().map(request));
+            thread::sleep(HELD);
+            self.set_checks(BASE_CHECK);
+            for (kind, request) in requests {
+                assert!(request.join().unwrap(), "a request waits at the {}", kind.noun());
+            }
+        });
+        sh(manager, &format!("shoal service update -d --label-rm {WAIT} web"));
+    }
+
+    /// A group excludes the mesh port, so this comes last.
+    fn walk_group(&self, label: &TrafficLabel) {
+        let script = format!(
+            "shoal service update -d --label-rm shoal.http.ports --label-add {GROUP}=pool web
+             shoal service create -d --name member --hostname member --network app \
+                --stop-grace-period 0s -l {GROUP}=pool -l {CHECK}={BASE_CHECK} \
+                -l shoal.lb.second-name=web-read -l {SECOND_CHECK}={BASE_CHECK} \
+                {WEB_IMAGE} sh -c '{SERVER}'"
+        );
+        sh(self.cluster.node(0), &script);
+        let reaches_member = |pages: &Pages| pages.iter().any(|page| page == "member");
+        wait_for("the member at the group's VIP", patiently(), || {
+            let pages = self.inside("pool")?;
+            ensure!(reaches_member(&pages), "{pages:?}");
+            Ok(())
+        })
+        .unwrap();
+        for kind in FrontendKind::ALL.into_iter().filter(|kind| *kind != FrontendKind::Vip) {
+            match label.effect(kind) {
+                Effect::Applies => self.expect("the member", kind, reaches_member),
+                Effect::Exempt(_) => self.expect("only the service's tasks", kind, |pages| {
+                    pages.len() == COUNT && !reaches_member(pages)
+                }),
+                Effect::Rejected => {}
+            }
+        }
+    }
 }
 
 #[test]
@@ -176,13 +271,18 @@ fn each_label_works_at_the_frontends_that_its_row_declares() {
     let manager = scene.cluster.node(0);
     let tasks = || sh(manager, "shoal service ps -q web | sort");
     let first_tasks = tasks();
-    for label in &TRAFFIC_LABELS {
+    let mut labels = Vec::from_iter(&TRAFFIC_LABELS);
+    labels.sort_by_key(|label| label.name == GROUP);
+    for label in labels {
         if FrontendKind::ALL.into_iter().any(|kind| label.effect(kind) == Effect::Rejected) {
             let add = format!("shoal service update -d --label-add {}=name web", label.name);
             sh_fails(manager, &add, "cannot be combined");
         }
-        if let Some(case) = case(label.name) {
-            scene.walk(label, case);
+        match label.name {
+            PREFER => scene.walk_at_a_distance(label),
+            WAIT => scene.walk_wait(label),
+            GROUP => scene.walk_group(label),
+            name => scene.walk(label, case(name)),
         }
     }
     assert_eq!(tasks(), first_tasks, "a label replaces no task");
