@@ -1,4 +1,4 @@
-//! A worker that reaches no manager. The test has its own cluster.
+//! A worker that reaches no manager. Each test has its own cluster.
 
 use crate::fixture::{sh, sh_until};
 use anyhow::ensure;
@@ -62,4 +62,44 @@ fn a_worker_without_a_manager_restarts_its_tasks_after_a_crash_and_after_a_power
         Ok(())
     })
     .unwrap();
+}
+
+#[test]
+fn tasks_that_nothing_has_replaced_keep_running_when_the_line_returns() {
+    let cluster = Cluster::builder().nodes(2).swarm().start().unwrap();
+    cluster.load_image(&web_image().unwrap()).unwrap();
+    let manager = cluster.node(0);
+    let worker = cluster.node(1);
+    let create = "shoal service create -d --network app --restart-delay 0s --stop-grace-period 1s";
+    let script = format!(
+        "shoal network create -d overlay app; shoal node update --availability pause node1
+         {create} --constraint node.hostname==node2 --name site {WEB_IMAGE}
+         {create} --name db --mount src=rows,dst=/rows {WEB_IMAGE}
+         {create} --name free {WEB_IMAGE}"
+    );
+    sh(manager, &script);
+    for service in ["site", "db", "free"] {
+        cluster.wait_for_tasks(service, 1, patiently()).unwrap();
+    }
+    sh(manager, "shoal node update --availability active node1");
+    let tasks = || sh(manager, "shoal service ps -q site db | sort");
+    let first_tasks = tasks();
+    let container = |name: &str| sh(worker, &format!("shoal ps -q --no-trunc -f name={name}"));
+    let first_database = container("db");
+    let first_site = container("site");
+
+    cluster.cut(1).unwrap();
+    sh_until(manager, RUNNING, "running: free.");
+    sh_until(worker, RUNNING, "running: db free site.");
+    cluster.heal(1).unwrap();
+
+    sh_until(worker, RUNNING, "running: db site.");
+    sh_until(worker, CALLS, "called");
+    wait_for("only the first tasks", patiently(), || {
+        ensure!(tasks() == first_tasks);
+        Ok(())
+    })
+    .unwrap();
+    assert_eq!(container("db"), first_database);
+    assert_eq!(container("site"), first_site);
 }

@@ -23,6 +23,7 @@ mod reconcile_slot;
 mod regroup;
 mod replicated;
 mod restart;
+mod returning;
 mod revision;
 pub(crate) mod room;
 mod scheduled;
@@ -33,6 +34,7 @@ mod updater;
 mod work_queue;
 
 pub use rebalance::{REBALANCE_LABEL, take_rebalance_once};
+pub use returning::continued_tasks;
 pub use revision::{Revision, revise, roll_back};
 pub(crate) use updater::monitor;
 

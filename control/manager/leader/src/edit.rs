@@ -3,6 +3,7 @@
 use crate::error::from_store;
 use shoal_model::{ApplyError, Change, ControlError, ErrorKind, Node, Object, RecordError, State};
 use shoal_store::{Store, StoreError};
+use std::collections::BTreeSet;
 
 /// Maximum number of attempts at a change. Each failed attempt means that another change succeeded.
 const MAX_ATTEMPTS: usize = 20;
@@ -123,6 +124,34 @@ pub(crate) async fn node(
         (node != *present).then(|| vec![Change::Put(Object::Node(Box::new(node)))])
     })
     .await
+}
+
+/// As [`node`], for a node that starts a session. Those of its `running` tasks that nothing has
+/// replaced continue.
+pub(crate) async fn registration(
+    store: &Store,
+    id: &str,
+    edit: impl Fn(&mut Node),
+    running: BTreeSet<&str>,
+) -> Result<(), StoreError> {
+    let with_tasks = change(store, |state| {
+        let present = state.nodes.get(id)?;
+        let mut node = present.clone();
+        edit(&mut node);
+        if node == *present {
+            return None;
+        }
+        let mut changes = shoal_decisions::continued_tasks(state, present, &running);
+        changes.push(Change::Put(Object::Node(Box::new(node))));
+        Some(changes)
+    });
+    match with_tasks.await {
+        Err(StoreError::TooLarge { bytes, .. }) => {
+            tracing::warn!(node = id, bytes, "replacing the node's tasks: too large for one write");
+            node(store, id, edit).await
+        }
+        result => result,
+    }
 }
 
 #[cfg(test)]

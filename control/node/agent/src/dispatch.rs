@@ -123,7 +123,7 @@ pub(crate) async fn dispatch(
     }
 }
 
-fn running_tasks(context: &RunnerContext) -> BTreeSet<String> {
+pub(crate) fn running_tasks(context: &RunnerContext) -> BTreeSet<String> {
     let containers = context.runtime.list();
     containers.iter().filter(|c| c.pid.is_some()).filter_map(task_of).map(str::to_owned).collect()
 }

@@ -41,6 +41,14 @@ impl SessionHandler for Node {
         self.context.plane.addresses_in_use()
     }
 
+    fn running_tasks(&self) -> Vec<String> {
+        let running = crate::dispatch::running_tasks(&self.context);
+        let assignment = self.assignments.borrow();
+        let tasks = assignment.iter().flat_map(|all| &all.tasks).map(|assigned| &assigned.task);
+        let continuing = tasks.filter(|task| task.is_wanted() && running.contains(&task.id));
+        continuing.map(|task| task.id.clone()).collect()
+    }
+
     fn generation(&self) -> u64 {
         let received = self.assignments.borrow().as_ref().map_or(0, |a| a.generation);
         // If the node's files were restored from a backup, the running `shoal net` process has the

@@ -208,6 +208,7 @@ impl<B: SessionHandler> Session<B> {
             generation: self.handler.generation(),
             reports_paths: true,
             unpacks_rows: true,
+            running_tasks: self.handler.running_tasks(),
         };
         let hello = match B::ONLY_FOLLOWS {
             true => agent_message::Kind::Follow(hello),

@@ -116,6 +116,9 @@ pub struct Hello {
     /// it reads `Assignment.packed`
     #[prost(bool, tag = "16")]
     pub unpacks_rows: bool,
+    /// ids of the tasks that it runs without an order to stop
+    #[prost(string, repeated, tag = "17")]
+    pub running_tasks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The node's certificate and the roots it trusts. Sent again when they change.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -419,7 +419,7 @@ impl SessionTask {
             )));
         }
         let tls = hello.tls.as_ref().map(|tls| self.check_tls(tls)).transpose()?;
-        let registered = edit::node(&self.context.store, &self.node, |node| {
+        let describe = |node: &mut shoal_model::Node| {
             node.description = Some(description.clone());
             node.overlay.public_key = Some(hello.public_key.clone());
             node.overlay.endpoint = Some(SocketAddr::new(address, port));
@@ -429,7 +429,9 @@ impl SessionTask {
             if tls.is_some() {
                 node.tls.clone_from(&tls);
             }
-        });
+        };
+        let running = hello.running_tasks.iter().map(String::as_str).collect();
+        let registered = edit::registration(&self.context.store, &self.node, describe, running);
         registered.await.map_err(|e| Status::unavailable(from_store(e).message))
     }
 

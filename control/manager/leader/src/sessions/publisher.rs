@@ -247,7 +247,11 @@ impl AssignmentPublisher {
 
     /// Handles a node's new session: sends it all its released tasks again.
     pub(crate) fn session_started(&self, node: &str) {
-        let released = self.core().drains.handle_reconnect(node);
+        let mut released = self.core().drains.handle_reconnect(node);
+        // The tables may not show yet that the registration has let some of them continue.
+        self.store.read(|state| {
+            released.retain(|id| state.tasks.get(id).is_none_or(|task| !task.is_wanted()));
+        });
         self.release(node, &released);
     }
 

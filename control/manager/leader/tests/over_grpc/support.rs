@@ -120,6 +120,7 @@ pub(crate) fn hello(node: &Identity) -> AgentMessage {
         generation: 0,
         reports_paths: true,
         unpacks_rows: false,
+        running_tasks: Vec::new(),
     }))
 }
 

@@ -34,6 +34,11 @@ pub trait SessionHandler: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Ids of the tasks that run without an order to stop.
+    fn running_tasks(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Statuses of this node's tasks, to be sent.
     fn reports(&self) -> &Reports;
 
