@@ -89,6 +89,8 @@ fn tasks_that_nothing_has_replaced_keep_running_when_the_line_returns() {
     let first_site = container("site");
 
     cluster.cut(1).unwrap();
+    // The node has not noticed the outage yet.
+    sh(worker, &format!("shoal kill {first_site}"));
     sh_until(manager, RUNNING, "running: free.");
     sh_until(worker, RUNNING, "running: db free site.");
     cluster.heal(1).unwrap();
@@ -101,5 +103,5 @@ fn tasks_that_nothing_has_replaced_keep_running_when_the_line_returns() {
     })
     .unwrap();
     assert_eq!(container("db"), first_database);
-    assert_eq!(container("site"), first_site);
+    assert_ne!(container("site"), first_site);
 }

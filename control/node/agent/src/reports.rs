@@ -12,6 +12,7 @@ const MAX_PER_MESSAGE: usize = 500;
 pub struct Reports {
     inner: Mutex<Inner>,
     changed: Notify,
+    heartbeat_wanted: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -69,6 +70,15 @@ impl Reports {
         let mut inner = self.lock();
         inner.statuses.remove(task);
         inner.unsent.remove(task);
+    }
+
+    /// Makes the session send a heartbeat now, to which the manager responds.
+    pub(crate) fn request_heartbeat(&self) {
+        self.heartbeat_wanted.notify_one();
+    }
+
+    pub(crate) async fn heartbeat_requested(&self) {
+        self.heartbeat_wanted.notified().await;
     }
 
     /// Queues all statuses again, for a new session.

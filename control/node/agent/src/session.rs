@@ -341,6 +341,9 @@ impl<B: SessionHandler> Session<B> {
                     let generation = *applied.borrow_and_update();
                     agent_message::Kind::Applied(Applied { generation })
                 }
+                () = self.handler.reports().heartbeat_requested() => {
+                    agent_message::Kind::Heartbeat(Heartbeat {})
+                }
                 statuses = self.handler.reports().take() => {
                     let statuses = statuses.into_iter().map(|(task_id, status)| {
                         Ok(TaskStatus { task_id, status: serde_json::to_vec(&status)? })

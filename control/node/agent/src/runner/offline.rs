@@ -56,9 +56,8 @@ impl RunnerContext {
         container: Option<&str>,
     ) -> bool {
         let task = assigned.task.id.as_str();
+        let Some(ending) = ending_of(stop, self.starts.get(task)) else { return false };
         let session = self.session.borrow().clone();
-        let ending = ending_of(stop, self.starts.get(task)).filter(|_| !session.connected);
-        let Some(ending) = ending else { return false };
         let since = session.disconnected_since;
         let ended = Ended {
             assigned,
@@ -71,6 +70,7 @@ impl RunnerContext {
         };
         let delay = match restart_delay(ended) {
             Ok(delay) => delay,
+            Err(_) if session.connected => return false,
             Err(reason @ (Hindrance::NotAService | Hindrance::Policy)) => {
                 tracing::debug!(task, %reason, "not restarting an ended task");
                 return false;
@@ -80,13 +80,27 @@ impl RunnerContext {
                 return false;
             }
         };
-        tracing::debug!(task, ?ending, ?delay, "waiting for a manager before a restart");
         self.plane.retire(task);
+        if session.connected && self.manager_responds().await {
+            return false;
+        }
+        tracing::debug!(task, ?ending, ?delay, "waiting for a manager before a restart");
         self.plane.forget_check_results(task);
         self.stop(container).await;
         self.cut_off_sharers(task).await;
         let mut session = self.session.clone();
         timeout(delay, session.wait_for(|session| session.connected)).await.is_err()
+    }
+
+    /// A session looks open for some seconds after the line has failed. A reported end cannot be
+    /// taken back, so one round trip comes first.
+    async fn manager_responds(&self) -> bool {
+        let mut session = self.session.clone();
+        if !session.borrow_and_update().connected {
+            return false;
+        }
+        self.reports.request_heartbeat();
+        session.changed().await.is_err() || session.borrow().connected
     }
 
     /// With a lease, the start itself waits until the standby or the leader grants one.
