@@ -147,6 +147,11 @@ impl Node {
     /// Restarts the daemon with additional arguments.
     pub fn restart_daemon_with(&self, arguments: &[&str]) -> anyhow::Result<()> {
         self.stop_daemon()?;
+        self.start_daemon_with_arguments(arguments)
+    }
+
+    /// Starts the daemon with additional arguments.
+    pub fn start_daemon_with_arguments(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let mut command = self.daemon_command()?;
         command.args(arguments);
         self.start(command)

@@ -170,6 +170,10 @@ pub(crate) struct DaemonArguments {
     /// from CUBIC to BBR if their round trip is 5 ms or more
     #[arg(long)]
     pub(crate) without_bbr: bool,
+    /// Save the secrets and configs of this node's tasks in the data root, unencrypted, so that these tasks start after a
+    /// power cut while no manager is reachable
+    #[arg(long)]
+    pub(crate) secrets_on_disk: bool,
     /// Attach an XDP program to the uplink: it drops malformed and spoofed packets early, and sends traffic of services
     /// with label shoal.lb.transport=direct between nodes without the tunnel
     #[arg(long)]

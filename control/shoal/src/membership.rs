@@ -68,6 +68,7 @@ pub(crate) struct Host {
     pub(crate) plane: Arc<NodePlane>,
     /// Default address or interface to advertise.
     pub(crate) default_advertise: Option<String>,
+    pub(crate) has_secrets_on_disk: bool,
     pub(crate) daemon: Arc<DaemonInfo>,
     pub(crate) runtime: Runtime,
     pub(crate) images: Arc<ImageStore>,
@@ -185,6 +186,7 @@ impl Membership {
                 record.public_port.unwrap_or(record.data_path_port),
             ),
             data_path_port: record.data_path_port,
+            has_secrets_on_disk: self.host.has_secrets_on_disk,
             wants_spans: self.host.traffic.spans.is_some(),
         };
         let agent = match Agent::start(config, self.host.runtime.clone()).await {

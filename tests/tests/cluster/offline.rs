@@ -62,6 +62,17 @@ fn a_worker_without_a_manager_restarts_its_tasks_after_a_crash_and_after_a_power
         Ok(())
     })
     .unwrap();
+
+    let saved = "grep -rls $(echo word | base64) swarm || echo nowhere";
+    assert_eq!(sh(cluster.node(1), saved), "nowhere");
+    cluster.node(1).restart_daemon_with(&["--secrets-on-disk"]).unwrap();
+    sh_until(cluster.node(1), saved, "swarm/secrets.json");
+    cluster.node(0).power_off().unwrap();
+    cluster.boot(&[1]).unwrap();
+    cluster.node(1).start_daemon_with_arguments(&["--secrets-on-disk"]).unwrap();
+    serves(&cluster, "running: db site vault.");
+    let read = "shoal exec $(shoal ps -qf name=vault) cat /run/secrets/word";
+    assert_eq!(sh(cluster.node(1), read), "word");
 }
 
 #[test]

@@ -58,8 +58,8 @@ pub enum Hindrance {
     /// A second copy could do harm, or is not needed.
     #[error("another node may run it by now")]
     MayRunElsewhere,
-    /// They are never on a worker's disk.
-    #[error("its secrets and configs were only in memory")]
+    /// They are on a worker's disk only if its operator allows that.
+    #[error("its secrets and configs were only in memory; see --secrets-on-disk")]
     Files,
 }
 

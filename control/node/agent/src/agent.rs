@@ -19,6 +19,7 @@ use crate::{
     reports::Reports,
     runner::RunnerContext,
     saved::ASSIGNMENT_FILE,
+    saved_secrets,
     scrapes::Scraper,
     session::{
         DesiredTls, Farewell, NameFollower, Session, SessionConfig, SessionState, notify_leave,
@@ -99,6 +100,8 @@ pub struct AgentConfig {
     pub data_path_port: u16,
     /// Whether the reports of the node's proxies are to have spans.
     pub wants_spans: bool,
+    /// Whether the secrets and configs of its tasks are saved in `state_dir`.
+    pub has_secrets_on_disk: bool,
 }
 
 /// A running agent.
@@ -175,6 +178,11 @@ impl Agent {
         });
         let assignment_file = config.state_dir.join(ASSIGNMENT_FILE);
         let last = follower::take_over(&config.plane, &context.node_id, &config.state_dir);
+        if !config.has_secrets_on_disk {
+            saved_secrets::remove(&config.state_dir);
+        } else if let Some(last) = &last {
+            context.payloads.send_replace(saved_secrets::load(&config.state_dir, last));
+        }
         let (assignments, assigned) = watch::channel(last);
         let managers_file = config.state_dir.join(MANAGERS_FILE);
         let mut selector = ManagerSelector::new(load_managers(&managers_file), &config.managers);
@@ -256,6 +264,13 @@ impl Agent {
                 plane: Arc::clone(&plane),
             };
             tasks.spawn(supervised("the managers' names", follower, NameFollower::run));
+        }
+        if config.has_secrets_on_disk {
+            tasks.spawn(supervised(
+                "the saved secrets",
+                (config.state_dir.clone(), context.payloads.subscribe()),
+                |(state_dir, payloads)| saved_secrets::follow(state_dir, payloads),
+            ));
         }
         let (listen, advertise) = (config.listen, config.control_addr);
         tasks.spawn(supervised(

@@ -20,8 +20,20 @@ pub(crate) struct Payloads(BTreeMap<(DependencyKind, String), Arc<Payload>>);
 
 impl Payloads {
     pub(crate) fn of(assignment: &NodeAssignment) -> Payloads {
-        let all = assignment.dependencies.iter();
-        Payloads(all.map(|one| ((one.kind, one.id.clone()), Arc::clone(one))).collect())
+        Payloads::new(&assignment.dependencies)
+    }
+
+    pub(crate) fn new(all: &[Arc<Payload>]) -> Payloads {
+        Payloads(all.iter().map(|one| ((one.kind, one.id.clone()), Arc::clone(one))).collect())
+    }
+
+    pub(crate) fn all(&self) -> Vec<&Payload> {
+        self.0.values().map(Arc::as_ref).collect()
+    }
+
+    /// The content of a secret or config never changes.
+    pub(crate) fn has_same_ids(&self, other: &Payloads) -> bool {
+        self.0.keys().eq(other.0.keys())
     }
 
     /// Checks that all secrets and configs of a task are present.

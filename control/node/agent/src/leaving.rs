@@ -34,6 +34,7 @@ pub(crate) async fn remove_tasks(runtime: &Runtime) {
 pub(crate) fn remove_files(state_dir: &Path) {
     let _ = fs::remove_file(state_dir.join(ASSIGNMENT_FILE));
     let _ = fs::remove_file(state_dir.join(starts::FILE));
+    crate::saved_secrets::remove(state_dir);
     let _ = fs::remove_dir_all(state_dir.join("net"));
     let _ = fs::remove_dir_all(state_dir.join(http::DIRECTORY));
 }

@@ -40,6 +40,7 @@ mod reports;
 mod requests;
 mod runner;
 mod saved;
+mod saved_secrets;
 mod scrapes;
 mod session;
 mod starts;

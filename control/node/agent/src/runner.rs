@@ -85,8 +85,8 @@ pub(crate) struct RunnerContext {
     pub(crate) with_service: parking_lot::Mutex<BTreeSet<String>>,
     pub(crate) network_owners: parking_lot::Mutex<NetworkOwners>,
     pub(crate) owner_watch: OwnerWatch,
-    /// Secrets and configs of this node's tasks. `None` until a manager has sent them. They are
-    /// never written to the disk.
+    /// Secrets and configs of this node's tasks. `None` until a manager has sent them, unless
+    /// they were [saved](crate::saved_secrets).
     pub(crate) payloads: watch::Sender<Option<Payloads>>,
     pub(crate) runtime: Runtime,
     pub(crate) images: Images,
@@ -451,7 +451,7 @@ impl RunnerContext {
         }
     }
 
-    /// Secrets and configs of the task. They are never on disk, so after a restart of the daemon
+    /// Secrets and configs of the task. Unless they are on disk, after a restart of the daemon
     /// the task waits until a manager has sent them again.
     async fn payloads_for(
         &self,

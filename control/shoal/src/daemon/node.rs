@@ -71,6 +71,7 @@ impl Node {
             data_root: arguments.data_root.clone(),
             plane: Arc::clone(&plane),
             default_advertise: arguments.swarm_default_advertise_addr.clone(),
+            has_secrets_on_disk: arguments.secrets_on_disk,
             daemon: Arc::clone(&daemon),
             runtime: engine.runtime.clone(),
             images: Arc::clone(&engine.images),
