@@ -1,7 +1,7 @@
 //! Configuration of a simulation, derived from the seed: cluster, environment, probability of
 //! faults.
 use crate::{
-    CHECKED, EARLIER, FORMER, PLAIN, VOLUMES,
+    CHECKED, EARLIER, FORMER, OFFLINE, PLAIN, VOLUMES,
     faults::Kind,
     number_of,
     rng::Rng,
@@ -37,6 +37,8 @@ pub(crate) struct Config {
     pub(crate) volumes: bool,
     /// Whether it is a [`CHECKED`] seed.
     pub(crate) has_checks: bool,
+    /// Whether it is an [`OFFLINE`] seed.
+    pub(crate) works_offline: bool,
     /// Whether published ports of services change.
     pub(crate) republishes: bool,
     /// Whether hosts that hold no log are promoted and demoted.
@@ -216,6 +218,9 @@ impl Config {
     }
 
     pub(crate) fn of(seed: u64) -> Config {
+        if seed & OFFLINE != 0 {
+            return Config { works_offline: true, ..Config::with_volumes(number_of(seed)) };
+        }
         if seed & VOLUMES != 0 {
             return Config::with_volumes(number_of(seed));
         }
@@ -251,6 +256,7 @@ impl Config {
             extended,
             volumes: false,
             has_checks: seed & CHECKED != 0,
+            works_offline: false,
             rebalance: Rebalance::of(seed),
             knows_handover: seed % 10 != 1,
             dependencies: Dependencies::of(seed),

@@ -74,11 +74,12 @@ pub fn report(outcome: &Outcome) -> String {
         Some(violation) => (violation.invariant, violation.text.as_str()),
         None => ("nothing", "all invariants hold"),
     };
-    let seed = match seed & (VOLUMES | FAILOVER | OPERATOR | CHECKED) {
+    let seed = match seed & (VOLUMES | FAILOVER | OPERATOR | CHECKED | OFFLINE) {
         VOLUMES => format!("volumes:{}", seed ^ VOLUMES),
         FAILOVER => format!("failover:{}", seed ^ FAILOVER),
         OPERATOR => format!("operator:{}", seed ^ OPERATOR),
         CHECKED => format!("checked:{}", seed ^ CHECKED),
+        OFFLINE => format!("offline:{}", seed ^ OFFLINE),
         _ => seed.to_string(),
     };
     format!(
@@ -110,14 +111,18 @@ pub const OPERATOR: u64 = 1 << 58;
 /// This bit makes a seed whose services have readiness checks, which a third of the tasks fail.
 pub const CHECKED: u64 = 1 << 57;
 
+/// This bit makes a seed like [`VOLUMES`], whose nodes restart tasks while they reach no manager, and
+/// keep them when they return.
+pub const OFFLINE: u64 = 1 << 56;
+
 /// The number of a seed without its bits.
 pub(crate) fn number_of(seed: u64) -> u64 {
-    seed & !(PLAIN | EARLIER | FORMER | VOLUMES | FAILOVER | OPERATOR | CHECKED)
+    seed & !(PLAIN | EARLIER | FORMER | VOLUMES | FAILOVER | OPERATOR | CHECKED | OFFLINE)
 }
 
 /// Seeds that have found a fault. `plain:` stands for [`PLAIN`], `earlier:` for [`EARLIER`],
 /// `former:` for [`FORMER`], `volumes:` for [`VOLUMES`], `failover:` for [`FAILOVER`],
-/// `operator:` for [`OPERATOR`], `checked:` for [`CHECKED`].
+/// `operator:` for [`OPERATOR`], `checked:` for [`CHECKED`], `offline:` for [`OFFLINE`].
 pub fn saved_seeds() -> Vec<u64> {
     let lines = include_str!("../seeds.txt").lines();
     lines.filter_map(|line| parse_seed(line.split_whitespace().next()?)).collect()
@@ -133,6 +138,7 @@ pub fn parse_seed(word: &str) -> Option<u64> {
         Some(("failover", number)) => (FAILOVER, number),
         Some(("operator", number)) => (OPERATOR, number),
         Some(("checked", number)) => (CHECKED, number),
+        Some(("offline", number)) => (OFFLINE, number),
         Some(_) => return None,
         None => (0, word),
     };

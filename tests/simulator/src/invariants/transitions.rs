@@ -4,6 +4,7 @@
 //! |---|---|
 //! | nothing → `New`, with a node for global services and moved tasks; desired state; removal; → `Orphaned`; → `Rejected` after a change of the node | orchestrator |
 //! | desired `Shutdown`, for a task that has to leave a copy of its volume | also a move or a choice |
+//! | desired `Shutdown` → `Running`, and `Remove` for its successor without a node | the registration of a lost node |
 //! | `New` → `Pending` | allocator |
 //! | `Pending` → `Assigned`, with the node | scheduler |
 //! | → `Accepted` … `Rejected` | the task's node |
@@ -72,12 +73,15 @@ fn changed(author: &Author, old: &Task, new: &Task) -> Verdict {
     if to < from {
         return wrong(format!("back to {to:?}"));
     }
-    if new.desired < old.desired {
+    let continues = from == S::Running && (old.desired, new.desired) == (S::Shutdown, S::Running);
+    let gives_way = !old.is_assigned() && new.desired == S::Remove;
+    let is_return = *author == Author::Manager && (continues || gives_way);
+    if new.desired < old.desired && !is_return {
         return wrong(format!("desired back to {:?}", new.desired));
     }
     let leaves_copy =
         matches!(author, Author::Mover | Author::Choice(_)) && new.desired == S::Shutdown;
-    if new.desired != old.desired && *author != Author::Orchestrator && !leaves_copy {
+    if new.desired != old.desired && *author != Author::Orchestrator && !leaves_copy && !is_return {
         return wrong(format!("desired {:?}", new.desired));
     }
     let identity = |t: &Task| (t.service_id.clone(), t.slot, t.spec_version, t.name.clone());

@@ -10,7 +10,7 @@ use crate::{
     time::MS,
     volumes::describe,
 };
-use shoal_decisions::{EncodedDifference, Report, Subscriber, accept};
+use shoal_decisions::{EncodedDifference, Report, Subscriber, accept, continued_tasks};
 use shoal_model::{Change, Difference, NodeDescription, NodeState, Object, Row};
 use std::{mem, rc::Rc};
 
@@ -86,7 +86,16 @@ impl World {
             return self.begin_session(m, id);
         }
         let waiter = Waiter::Registration { conn: id, attempt };
-        self.propose(m, Author::Manager, vec![Change::Put(Object::Node(Box::new(node)))], waiter);
+        let mut changes = Vec::new();
+        if self.config.works_offline {
+            let running = self.agents[host].running_tasks();
+            changes = continued_tasks(&self.peers[m].state, present, &running);
+        }
+        if !changes.is_empty() {
+            self.stats.add(Count::TasksContinued);
+        }
+        changes.push(Change::Put(Object::Node(Box::new(node))));
+        self.propose(m, Author::Manager, changes, waiter);
     }
 
     pub(super) fn registered(&mut self, m: usize, conn: u64, attempt: u32, answered: Answered) {

@@ -3,7 +3,10 @@ mod assignment;
 mod reports;
 mod session;
 
-use super::{runner::Runner, runtime::Container};
+use super::{
+    runner::Runner,
+    runtime::{Container, ContainerState},
+};
 use crate::{time::Ns, world::World};
 use session::FIRST_PAUSE;
 use shoal_model::{NodeAssignment, Payload, Rows, TaskStatus};
@@ -23,6 +26,8 @@ pub(crate) struct Agent {
     conn: Option<u64>,
     /// Whether the manager has answered in this session.
     connected: bool,
+    /// When its last session ended, or its daemon started.
+    pub(super) offline_since: Ns,
     pause: Ns,
     /// Number of attempts. Managers are tried in turn.
     attempts: usize,
@@ -62,6 +67,7 @@ impl Agent {
             joining: false,
             conn: None,
             connected: false,
+            offline_since: 0,
             pause: FIRST_PAUSE,
             attempts: host,
             reports: BTreeMap::new(),
@@ -110,6 +116,16 @@ impl Agent {
     /// All its secrets and configs, including those in containers' files.
     pub(crate) fn holds(&self) -> impl Iterator<Item = &Arc<Payload>> {
         self.knows().chain(self.containers.values().flat_map(|c| &c.files))
+    }
+
+    /// Ids of the tasks that run without an order to stop.
+    pub(crate) fn running_tasks(&self) -> BTreeSet<&str> {
+        let tasks =
+            self.assignment.iter().flat_map(|all| &all.tasks).map(|assigned| &assigned.task);
+        let runs = |id: &&str| {
+            self.containers.get(*id).is_some_and(|own| own.state == ContainerState::Running)
+        };
+        tasks.filter(|task| task.is_wanted()).map(|task| task.id.as_str()).filter(runs).collect()
     }
 
     /// Whether the newest table has the task as a backend.
@@ -161,6 +177,7 @@ impl World {
     pub(crate) fn start_agent(&mut self, host: usize) {
         let agent = &mut self.agents[host];
         agent.assignment = agent.kept.clone();
+        agent.offline_since = self.now;
         self.start_node_identity(host);
         self.dispatch(host);
         self.connect(host);

@@ -1,5 +1,7 @@
 //! The runner of a task, from its assignment to its end. It follows `control/node/agent/src/runner.rs`
 //! state by state.
+mod offline;
+
 use super::runtime::{Container, ContainerState, Image};
 use crate::{
     event::Event,
@@ -8,6 +10,7 @@ use crate::{
     volumes::volume_of,
     world::World,
 };
+use offline::End;
 use shoal_model::{DependencyKind, NodeAssignment, Payload, Task, TaskState, references};
 use std::{mem, rc::Rc, sync::Arc};
 
@@ -55,6 +58,8 @@ pub(crate) struct Runner {
     files: Vec<Arc<Payload>>,
     /// Number of the present step; events of earlier ones are ignored.
     step: u64,
+    /// How often the node has started the task again without a manager.
+    restarts: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,6 +75,8 @@ enum Stage {
         fails: bool,
     },
     Running,
+    /// Ended, and waits for a manager before it starts again.
+    Offline(End),
     /// Stopping; other nodes remove it as a backend.
     Draining,
     /// The stop signal was sent.
@@ -95,7 +102,7 @@ impl World {
             return self.follow_order(host, task);
         }
         let gone = order.desired().is_none();
-        let runner = Runner { order, stage: Stage::Ended, files: Vec::new(), step: 0 };
+        let runner = Runner { order, stage: Stage::Ended, files: Vec::new(), step: 0, restarts: 0 };
         self.agents[host].runners.insert(task.clone(), runner);
         if !gone {
             self.live(host, task);
@@ -121,10 +128,7 @@ impl World {
         let known = agent.containers.get(task).map(|c| (c.state, c.netns));
         match known.filter(|(state, _)| *state != ContainerState::Created) {
             Some((_, true)) => self.runs(host, task),
-            _ if before >= TaskState::Starting => {
-                let reason = "the container did not survive a restart of the node";
-                self.finish(host, task, TaskState::Failed, reason);
-            }
+            _ if before >= TaskState::Starting => self.restart_or_report(host, task, End::Reboot),
             _ => {
                 self.agents[host].containers.remove(task);
                 if stops {
@@ -268,6 +272,7 @@ impl World {
                 self.runs(host, task);
                 self.follow_order(host, task);
             }
+            Stage::Offline(_) => self.restart_offline(host, task),
             Stage::Draining => self.signal(host, task, Stage::Stopping),
             Stage::Stopping => {
                 self.end_container(host, task, 143);
@@ -300,9 +305,17 @@ impl World {
     }
 
     fn ended(&mut self, host: usize, task: &Rc<str>, code: i64) {
-        match code {
-            0 => self.finish(host, task, TaskState::Complete, ""),
-            code => {
+        self.restart_or_report(host, task, End::Exit(code));
+    }
+
+    fn report_end(&mut self, host: usize, task: &Rc<str>, end: End) {
+        match end {
+            End::Reboot => {
+                let reason = "the container did not survive a restart of the node";
+                self.finish(host, task, TaskState::Failed, reason);
+            }
+            End::Exit(0) => self.finish(host, task, TaskState::Complete, ""),
+            End::Exit(code) => {
                 let reason = format!("task: non-zero exit ({code})");
                 self.finish(host, task, TaskState::Failed, &reason);
             }
@@ -360,6 +373,7 @@ impl World {
                 self.finish(host, task, TaskState::Shutdown, "");
             }
             Stage::Waiting => self.prepare(host, task),
+            Stage::Offline(end) if agent.is_connected() => self.report_end(host, task, end),
             Stage::Prepared if desired.is_some_and(|d| d >= TaskState::Running) => {
                 if let Order::Assigned(all, at) = runner.order.clone()
                     && !self.mount_volume(host, &all, at)

@@ -122,6 +122,9 @@ impl World {
         }
         agent.conn = None;
         let was_connected = mem::take(&mut agent.connected);
+        if was_connected {
+            agent.offline_since = self.now;
+        }
         let doubled = (agent.pause * 2).min(LAST_PAUSE);
         agent.pause = if was_connected { FIRST_PAUSE } else { doubled };
         let (pause, boot) = (agent.pause, self.hosts[host].boot);
