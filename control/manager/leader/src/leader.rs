@@ -31,6 +31,7 @@ pub(crate) mod raft_members;
 pub(crate) mod reconciler;
 mod rotation;
 mod scaler;
+mod slow_lines;
 pub(crate) mod statuses;
 mod tunnels;
 mod verdicts;

@@ -7,6 +7,7 @@ mod config;
 mod families;
 mod handler;
 mod names;
+mod round_trips;
 mod subscriptions;
 
 pub use config::{DesiredTls, Farewell, SessionConfig};
@@ -15,6 +16,7 @@ pub use handler::SessionHandler;
 use config::Connection;
 pub(crate) use config::{call_leader, notify_leave};
 pub(crate) use names::NameFollower;
+use round_trips::RoundTrips;
 use subscriptions::Subscriptions;
 
 use crate::{
@@ -29,9 +31,9 @@ use shoal_identity::{IdentityError, NodeCertificate, chain};
 use shoal_model::{NodeDescription, manager_timeout};
 use shoal_row_packing::RowUnpacker;
 use shoal_rpc::{
-    AgentMessage, Applied, Description, Heartbeat, Hello, ManagerMessage, ManagersInfo, Resync,
-    TaskStatus, TaskStatuses, Tls, Tunnels, agent_message, dispatcher_client::DispatcherClient,
-    manager_message::Kind,
+    AgentMessage, Applied, Description, Hello, ManagerMessage, ManagersInfo, Resync,
+    SLOW_ROUND_TRIP, TaskStatus, TaskStatuses, Tls, Tunnels, agent_message,
+    dispatcher_client::DispatcherClient, manager_message::Kind,
 };
 use std::{
     collections::BTreeMap,
@@ -59,6 +61,8 @@ const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// A leader of an earlier version refuses supervisors, and logs each attempt.
 const EARLIER_LEADER_PAUSE: Duration = Duration::from_secs(5);
+/// Round trips that a response takes on a full line, which drops packets.
+const SLOW_ROUND_TRIPS: u32 = 4;
 /// Messages waiting to be sent.
 const SEND_QUEUE: usize = 64;
 /// Largest message accepted, bytes. Managers split assignments at 16 KiB, but a single task may be
@@ -233,6 +237,7 @@ impl<B: SessionHandler> Session<B> {
         let response_timeout = Mutex::new(stretched());
         let max_silence = || timing.borrow().longest_gap() + *response_timeout.lock() + far;
         let last_received = watch::Sender::new(Instant::now());
+        let round_trips = RoundTrips::new();
         let (ask, asked) = watch::channel(Vec::new());
         let receive = async {
             let mut next = Some(first);
@@ -251,6 +256,13 @@ impl<B: SessionHandler> Session<B> {
                 }
                 match received.kind {
                     Some(Kind::CheckTunnels(tunnels)) => drop(ask.send_replace(tunnels.nodes)),
+                    Some(Kind::HeartbeatAck(ack)) => {
+                        let round_trip = round_trips.handle_ack(ack);
+                        if let Some(slow) = round_trip.filter(|time| *time >= SLOW_ROUND_TRIP) {
+                            let delay = slow * SLOW_ROUND_TRIPS;
+                            self.config.selector().slowdown.handle_delay(delay, Instant::now());
+                        }
+                    }
                     Some(Kind::CallBack(ticket)) => {
                         call_backs::answer(&self.config, manager, &ticket)
                     }
@@ -273,7 +285,7 @@ impl<B: SessionHandler> Session<B> {
         let share = self.handler.share(channel, self.config.certificate.clone());
         tokio::select! {
             result = receive => result,
-            result = self.send(&tx, timing.subscribe(), description) => result,
+            result = self.send(&tx, timing.subscribe(), description, &round_trips) => result,
             result = self.check_tunnels(asked, &tx) => result,
             () = share => bail!("the daemon ends"),
             () = report_health => bail!("the daemon ends"),
@@ -308,6 +320,7 @@ impl<B: SessionHandler> Session<B> {
         tx: &mpsc::Sender<AgentMessage>,
         mut timing: watch::Receiver<SessionTiming>,
         mut description: watch::Receiver<NodeDescription>,
+        round_trips: &RoundTrips,
     ) -> Result<()> {
         let mut next_heartbeat = Instant::now();
         let mut certificate = self.config.certificate.clone();
@@ -319,7 +332,7 @@ impl<B: SessionHandler> Session<B> {
                 biased;
                 () = sleep_until(next_heartbeat) => {
                     next_heartbeat = Instant::now() + managers::heartbeat_delay(timing.borrow().heartbeat_interval, rand::random());
-                    agent_message::Kind::Heartbeat(Heartbeat {})
+                    agent_message::Kind::Heartbeat(round_trips.heartbeat())
                 }
                 changed = timing.changed() => {
                     changed?;
@@ -342,7 +355,7 @@ impl<B: SessionHandler> Session<B> {
                     agent_message::Kind::Applied(Applied { generation })
                 }
                 () = self.handler.reports().heartbeat_requested() => {
-                    agent_message::Kind::Heartbeat(Heartbeat {})
+                    agent_message::Kind::Heartbeat(round_trips.heartbeat())
                 }
                 statuses = self.handler.reports().take() => {
                     let statuses = statuses.into_iter().map(|(task_id, status)| {

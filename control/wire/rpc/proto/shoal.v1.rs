@@ -141,7 +141,14 @@ pub struct Section {
     pub digest: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Heartbeat {}
+pub struct Heartbeat {
+    /// by the node's clock; 0: no time is measured
+    #[prost(uint32, tag = "1")]
+    pub sent_ms: u32,
+    /// of the last heartbeat that got a response
+    #[prost(uint32, tag = "2")]
+    pub round_trip_ms: u32,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskStatuses {
     #[prost(message, repeated, tag = "1")]
@@ -223,7 +230,11 @@ pub struct CallBackTicket {
 }
 /// Answers a heartbeat. Also sent while the node has to wait for the manager.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HeartbeatAck {}
+pub struct HeartbeatAck {
+    /// of the heartbeat to which it responds
+    #[prost(uint32, tag = "1")]
+    pub sent_ms: u32,
+}
 /// The managers, the leader, and the node's role. Sent at the beginning of a session and when it changes. A manager that
 /// is not the leader refuses a session with a status that has this message as its details.
 #[derive(Clone, PartialEq, ::prost::Message)]

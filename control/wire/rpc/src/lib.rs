@@ -15,3 +15,6 @@ include!("../proto/shoal.v1.rs");
 
 /// Longest [`TrafficReport`], bytes. It has room for the figures of some 10,000 tasks.
 pub const MAX_TRAFFIC_REPORT: usize = 2 << 20;
+
+/// A longer round trip of a [`Heartbeat`] shows a queue. No distance on the internet takes this long.
+pub const SLOW_ROUND_TRIP: std::time::Duration = std::time::Duration::from_millis(400);

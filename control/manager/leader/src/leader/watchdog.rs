@@ -1,6 +1,7 @@
 //! Measures how long each node has been silent, and stores what follows from that ([`Clocks`]).
 use super::{
     lateness::{Census, Lateness},
+    slow_lines::SlowLines,
     tunnels::TunnelChecks,
 };
 use crate::{
@@ -62,6 +63,7 @@ pub(crate) struct Heartbeats {
     return_deadline: Timestamp,
     returns: Mutex<Returns>,
     lateness: Mutex<Lateness>,
+    slow_lines: Mutex<SlowLines>,
 }
 
 /// The nodes that a new leader waits for. A slow leader turns them away for longer than any estimate,
@@ -89,7 +91,15 @@ impl Heartbeats {
     pub(crate) fn new(uptime: Uptime, time_to_return: Duration) -> Heartbeats {
         let return_deadline = uptime.now().after(time_to_return);
         let (last, tunnels, returns) = Default::default();
-        Heartbeats { uptime, last, tunnels, return_deadline, returns, lateness: Mutex::default() }
+        Heartbeats {
+            uptime,
+            last,
+            tunnels,
+            return_deadline,
+            returns,
+            lateness: Mutex::default(),
+            slow_lines: Mutex::default(),
+        }
     }
 
     /// Records that the node has sent a message.
@@ -108,6 +118,24 @@ impl Heartbeats {
         if let Some(previous) = previous {
             self.lateness.lock().handle_message(node, now.since(previous), now);
         }
+    }
+
+    /// The same for a message after the hello, which is late only if its line is slow.
+    pub(crate) fn received_in_session(&self, node: &str) {
+        let previous = self.last.lock().get(node).copied();
+        self.received(node);
+        if let Some(previous) = previous {
+            let interval = self.lateness.lock().interval;
+            self.handle_delay(
+                node,
+                self.uptime.now().since(previous).saturating_sub(interval * 5 / 4),
+            );
+        }
+    }
+
+    /// Records how long the node's line takes.
+    pub(crate) fn handle_delay(&self, node: &str, delay: Duration) {
+        self.slow_lines.lock().handle_delay(node, delay, self.uptime.now());
     }
 
     /// Records that the node has received its first certificate, and will connect.
@@ -184,7 +212,10 @@ impl Heartbeats {
             }
         }
         let before = std::mem::take(&mut *tunnels);
+        let mut slow_lines = self.slow_lines.lock();
+        slow_lines.retain(|id| state.nodes.contains_key(id));
         let silent = last.iter().filter_map(|(id, at)| {
+            let now = earlier(now, slow_lines.allowance(id));
             let (node, daemon) = (state.nodes.get(id)?, now.since(*at));
             clocks.doubts(node, daemon).then(|| {
                 let answered = before.get(id).copied().flatten();

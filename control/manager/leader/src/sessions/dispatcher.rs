@@ -359,7 +359,7 @@ impl SessionTask {
                     if self.sent_settings.is_some() {
                         // Dropped if the queue is full: a node that gets no answers
                         // ends the session itself.
-                        let _ = self.session.send(Kind::HeartbeatAck(HeartbeatAck {}));
+                        let _ = self.session.send(Kind::HeartbeatAck(HeartbeatAck::default()));
                     }
                 }
             }
@@ -495,7 +495,7 @@ impl SessionTask {
 
     async fn handle_message(&mut self, message: AgentMessage) -> Result<(), Status> {
         if self.is_of_daemon() {
-            self.context.heartbeats.received(&self.node);
+            self.context.heartbeats.received_in_session(&self.node);
         } else if !matches!(
             message.kind,
             Some(FromAgent::Heartbeat(_) | FromAgent::Applied(_) | FromAgent::Resync(_))
@@ -505,8 +505,13 @@ impl SessionTask {
         match message.kind {
             // Dropped if the queue is full: a node that gets no answers
             // ends the session itself.
-            Some(FromAgent::Heartbeat(_)) => {
-                let _ = self.session.send(Kind::HeartbeatAck(HeartbeatAck {}));
+            Some(FromAgent::Heartbeat(heartbeat)) => {
+                if self.is_of_daemon() {
+                    let round_trip = Duration::from_millis(heartbeat.round_trip_ms.into());
+                    self.context.heartbeats.handle_delay(&self.node, round_trip);
+                }
+                let ack = HeartbeatAck { sent_ms: heartbeat.sent_ms };
+                let _ = self.session.send(Kind::HeartbeatAck(ack));
             }
             Some(FromAgent::Statuses(statuses)) => self.queue_statuses(statuses).await?,
             Some(FromAgent::Applied(applied)) => {

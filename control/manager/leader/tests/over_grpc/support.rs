@@ -131,7 +131,7 @@ pub(crate) fn message(kind: ToManager) -> AgentMessage {
 /// Keeps the node of a session without an [`Agent`] from being marked as down.
 pub(crate) fn send_heartbeats(to_manager: mpsc::Sender<AgentMessage>) {
     tokio::spawn(async move {
-        while to_manager.send(message(ToManager::Heartbeat(Heartbeat {}))).await.is_ok() {
+        while to_manager.send(message(ToManager::Heartbeat(Heartbeat::default()))).await.is_ok() {
             sleep(HEARTBEAT_INTERVAL).await;
         }
     });
@@ -243,7 +243,7 @@ impl Agent {
             loop {
                 let message = tokio::select! {
                     _ = heartbeats.tick() => {
-                        let _ = out.send(message(ToManager::Heartbeat(Heartbeat {}))).await;
+                        let _ = out.send(message(ToManager::Heartbeat(Heartbeat::default()))).await;
                         continue;
                     }
                     changed = applies.changed(), if waits => {
