@@ -6,8 +6,7 @@ use shoal_tests::{Cluster, WEB_IMAGE, patiently, wait_for, web_image};
 
 const RUNNING: &str = "echo running: $(shoal ps --format '{{.Names}}' | cut -d. -f1 | sort).";
 /// The site calls the database by its name.
-const CALLS: &str =
-    "shoal exec $(shoal ps -qf name=site) timeout 3 wget -qO /dev/null http://db/ && echo called";
+const CALLS: &str = "shoal exec $(shoal ps -qf name=site[.]) timeout 3 wget -qO /dev/null http://db/ && echo called";
 
 #[test]
 fn a_worker_without_a_manager_restarts_its_tasks_after_a_crash_and_after_a_power_cut() {
@@ -27,15 +26,15 @@ fn a_worker_without_a_manager_restarts_its_tasks_after_a_crash_and_after_a_power
         cluster.wait_for_tasks(service, 1, patiently()).unwrap();
     }
     let worker = cluster.node(1);
-    sh(worker, "shoal exec $(shoal ps -qf name=db) sh -c 'echo kept >/rows/row'");
-    sh(worker, "shoal exec $(shoal ps -qf name=free) sh -c 'echo unnamed >/scratch/note'");
+    sh(worker, "shoal exec $(shoal ps -qf name=db[.]) sh -c 'echo kept >/rows/row'");
+    sh(worker, "shoal exec $(shoal ps -qf name=free[.]) sh -c 'echo unnamed >/scratch/note'");
     let serves = |cluster: &Cluster, running: &str| {
         let worker = cluster.node(1);
         sh_until(worker, RUNNING, running);
         sh_until(worker, CALLS, "called");
         let url = format!("http://{}:8080/", worker.addr());
         wait_for("the published port", patiently(), || worker.http_get(&url)).unwrap();
-        assert_eq!(sh(worker, "shoal exec $(shoal ps -qf name=db) cat /rows/row"), "kept");
+        assert_eq!(sh(worker, "shoal exec $(shoal ps -qf name=db[.]) cat /rows/row"), "kept");
     };
 
     let earlier = worker.logs().len();
@@ -47,13 +46,16 @@ fn a_worker_without_a_manager_restarts_its_tasks_after_a_crash_and_after_a_power
     .unwrap();
     sh(worker, "shoal kill $(shoal ps -q)");
     serves(&cluster, "running: db free site vault.");
-    assert_eq!(sh(worker, "shoal exec $(shoal ps -qf name=vault) cat /run/secrets/word"), "word");
+    assert_eq!(
+        sh(worker, "shoal exec $(shoal ps -qf name=vault[.]) cat /run/secrets/word"),
+        "word"
+    );
     assert_eq!(sh(worker, "cat volumes/*/_data/note"), "unnamed");
 
     cluster.reboot(&[1]).unwrap();
     serves(&cluster, "running: db site.");
 
-    let database = sh(cluster.node(1), "shoal ps -q --no-trunc -f name=db");
+    let database = sh(cluster.node(1), "shoal ps -q --no-trunc -f name=db[.]");
     cluster.reboot(&[0]).unwrap();
     serves(&cluster, "running: db free site vault.");
     wait_for("the manager to know the new container", patiently(), || {
@@ -71,7 +73,7 @@ fn a_worker_without_a_manager_restarts_its_tasks_after_a_crash_and_after_a_power
     cluster.boot(&[1]).unwrap();
     cluster.node(1).start_daemon_with_arguments(&["--secrets-on-disk"]).unwrap();
     serves(&cluster, "running: db site vault.");
-    let read = "shoal exec $(shoal ps -qf name=vault) cat /run/secrets/word";
+    let read = "shoal exec $(shoal ps -qf name=vault[.]) cat /run/secrets/word";
     assert_eq!(sh(cluster.node(1), read), "word");
 }
 
@@ -95,7 +97,7 @@ fn tasks_that_nothing_has_replaced_keep_running_when_the_line_returns() {
     sh(manager, "shoal node update --availability active node1");
     let tasks = || sh(manager, "shoal service ps -q site db | sort");
     let first_tasks = tasks();
-    let container = |name: &str| sh(worker, &format!("shoal ps -q --no-trunc -f name={name}"));
+    let container = |name: &str| sh(worker, &format!("shoal ps -q --no-trunc -f name={name}[.]"));
     let first_database = container("db");
     let first_site = container("site");
 
