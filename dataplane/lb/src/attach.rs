@@ -47,6 +47,8 @@ pub(crate) const TCP_CHOICE: &str = "tcp_choice";
 pub(crate) const FROM_CONTAINER: &str = "from_container";
 /// Program on the overlay device.
 pub(crate) const FROM_OVERLAY: &str = "from_overlay";
+/// Program on the host's end of the veth for calls between nodes.
+pub(crate) const FROM_CONTROL: &str = "from_control";
 /// Program on the uplinks.
 pub(crate) const FROM_UPLINK: &str = "from_uplink";
 /// Program on the other interfaces by which containers' packets may leave.
@@ -71,7 +73,7 @@ const FILTER: &str = "filter-";
 
 /// Programs on interfaces. The order must not change: a filter's handle contains the program's
 /// index in this list.
-pub(crate) const AT_INTERFACES: [&str; 10] = [
+pub(crate) const AT_INTERFACES: [&str; 11] = [
     FROM_CONTAINER,
     FROM_OVERLAY,
     FROM_UPLINK,
@@ -82,13 +84,14 @@ pub(crate) const AT_INTERFACES: [&str; 10] = [
     FROM_PLAIN,
     TO_CLUSTER,
     TO_NODE,
+    FROM_CONTROL,
 ];
 
 /// The program that keeps the host's users from sending in the other direction. The two are attached
 /// and detached together.
 fn guard_of(program: &str) -> Option<&'static str> {
     match program {
-        FROM_CONTAINER | FROM_OVERLAY => Some(TO_CLUSTER),
+        FROM_CONTAINER | FROM_OVERLAY | FROM_CONTROL => Some(TO_CLUSTER),
         FROM_NODE => Some(TO_NODE),
         _ => None,
     }

@@ -41,6 +41,8 @@ const FEWER_TASKS: &str = "run fewer tasks on networks this node takes part in";
 pub struct Contents {
     /// `CONFIG`.
     pub config: NodeConfig,
+    /// `CONTROL_VETH`.
+    pub control_veth: u32,
     /// `ENDPOINTS`.
     pub endpoints: BTreeMap<Address, Endpoint>,
     /// `CALLERS`.
@@ -113,6 +115,7 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
             has_policy: u32::from(table.services.iter().any(|service| service.policy.is_some())),
             label_key: table.node.label_key,
         },
+        control_veth: table.node.control_ifindex,
         node_addresses: table.node.addresses.iter().map(|a| Address::from(*a)).collect(),
         ..Contents::default()
     };

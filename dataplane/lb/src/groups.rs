@@ -3,8 +3,8 @@
 use crate::{
     LbError,
     attach::{
-        AT_CGROUP, FROM_CONTAINER, FROM_HOST, FROM_LINK, FROM_NODE, FROM_OVERLAY, FROM_PLAIN,
-        FROM_UPLINK, TO_CLUSTER, TO_LINK, TO_NODE,
+        AT_CGROUP, FROM_CONTAINER, FROM_CONTROL, FROM_HOST, FROM_LINK, FROM_NODE, FROM_OVERLAY,
+        FROM_PLAIN, FROM_UPLINK, TO_CLUSTER, TO_LINK, TO_NODE,
     },
     maps,
 };
@@ -29,6 +29,8 @@ pub enum ProgramGroup {
     Plain,
     /// For transport `direct`.
     Direct,
+    /// For calls between nodes through the tunnel.
+    Control,
 }
 
 pub(crate) type Groups = BTreeSet<ProgramGroup>;
@@ -37,8 +39,8 @@ pub(crate) type Groups = BTreeSet<ProgramGroup>;
 type TailCall = (u32, &'static str);
 
 impl ProgramGroup {
-    const ALL: [ProgramGroup; 5] =
-        [Self::Shared, Self::Host, Self::Containers, Self::Plain, Self::Direct];
+    const ALL: [ProgramGroup; 6] =
+        [Self::Shared, Self::Host, Self::Containers, Self::Plain, Self::Direct, Self::Control];
 
     /// The group of a program that can be attached.
     pub(crate) fn of(program: &str) -> Option<ProgramGroup> {
@@ -52,6 +54,7 @@ impl ProgramGroup {
             Self::Containers => AT_CGROUP.into_iter().chain([FROM_CONTAINER]).collect(),
             Self::Plain => vec![FROM_PLAIN],
             Self::Direct => vec![FROM_NODE, TO_NODE],
+            Self::Control => vec![FROM_CONTROL],
         }
     }
 
@@ -74,7 +77,7 @@ impl ProgramGroup {
             Self::Plain => {
                 &[(shoal_maps::TO_PLAIN, "to_plain"), (shoal_maps::FROM_PLAIN, FROM_PLAIN)]
             }
-            Self::Direct => &[],
+            Self::Direct | Self::Control => &[],
         }
     }
 

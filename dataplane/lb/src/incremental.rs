@@ -26,6 +26,7 @@ pub fn incremental(
         && old.config.has_policy == current.config.has_policy
         // Policies name services that these tables may lack, so they must stay as they are.
         && old.allowed == new.allowed
+        && old.control_veth == new.control_veth
         && old.masquerade == new.masquerade
         // Segments are not by service: both tables have all of them.
         && old.segments == current.segments

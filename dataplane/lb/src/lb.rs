@@ -347,6 +347,14 @@ impl Lb {
         self.attach_only(attach::FROM_PLAIN, ifname.map(str::to_owned).as_slice())
     }
 
+    /// Attaches to the veth for calls between nodes, or detaches from it.
+    ///
+    /// # Errors
+    /// As [`Lb::attach_overlay`].
+    pub fn attach_control(&mut self, ifname: Option<&str>) -> Result<(), LbError> {
+        self.attach_only(attach::FROM_CONTROL, ifname.map(str::to_owned).as_slice())
+    }
+
     /// The maps for plain packets; `None` once taken.
     pub fn take_plain(&mut self) -> Option<PlainMaps> {
         self.plain.take()

@@ -104,8 +104,8 @@ pub use task_indexes::TaskIndexes;
 pub use xdp::XdpUplink;
 
 pub use shoal_maps::{
-    Address, AnswerKey, BackendStats, DROP_REASONS, EgressPolicy, Ejection, EventHook,
-    EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS, INTERNAL, MAX_HOST_PORTS, MAX_HTTP_PORTS,
-    MAX_WATCHED_NAMES, SeenKey, SeenKind, TcpSide, TcpStats, Traffic, Watch,
+    Address, AnswerKey, BackendStats, CONTROL_PORT, DROP_REASONS, EgressPolicy, Ejection,
+    EventHook, EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS, INTERNAL, MAX_HOST_PORTS,
+    MAX_HTTP_PORTS, MAX_WATCHED_NAMES, SeenKey, SeenKind, TcpSide, TcpStats, Traffic, Watch,
     firewall as firewall_tags, id, plain as plain_packets,
 };

@@ -58,8 +58,9 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 70] = [
+pub(crate) const SHAPES: [Shape; 71] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
+    shape::<u32, u32>("CONTROL_VETH", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
     shape::<CallerKey, Caller>("CALLERS", MAX_CALLERS),
     shape::<u32, CachedCaller>("CALLER_CACHE", MAX_CACHED_CALLERS),
@@ -158,6 +159,7 @@ pub(crate) fn check_shapes(dir: &Path) -> Result<(), LbError> {
 /// The maps of a loaded object that user space reads or writes.
 pub struct Maps {
     config: Array<MapData, NodeConfig>,
+    control_veth: Array<MapData, u32>,
     pub(crate) endpoints: HashMap<MapData, Address, Endpoint>,
     callers: Callers,
     segments: SegmentMaps,
@@ -198,6 +200,7 @@ impl Maps {
     pub fn take(ebpf: &Ebpf) -> Result<Maps, LbError> {
         Ok(Maps {
             config: take(ebpf, "CONFIG")?,
+            control_veth: take(ebpf, "CONTROL_VETH")?,
             endpoints: take(ebpf, "ENDPOINTS")?,
             callers: Callers::take(ebpf)?,
             segments: SegmentMaps::take(ebpf)?,
@@ -270,6 +273,7 @@ impl Maps {
         });
         Ok(Contents {
             config: self.config.get(&0, 0).map_err(failed(r, "CONFIG"))?,
+            control_veth: self.control_veth.get(&0, 0).map_err(failed(r, "CONTROL_VETH"))?,
             endpoints: all(assigned).map_err(failed(r, "ENDPOINTS"))?,
             segments: self.segments.read()?,
             callers: self.callers.read()?,
@@ -323,6 +327,9 @@ impl Maps {
         match *change {
             Change::Config(value) => {
                 self.config.set(0, value, 0).map_err(failed("write", "CONFIG"))
+            }
+            Change::ControlVeth(ifindex) => {
+                self.control_veth.set(0, ifindex, 0).map_err(failed("write", "CONTROL_VETH"))
             }
             Change::PortTasks(key, ref value) => {
                 put(&mut self.port_tasks, "PORT_TASKS", key, value.as_deref().copied())

@@ -23,6 +23,8 @@ use std::{
 pub enum Change {
     /// `CONFIG`.
     Config(NodeConfig),
+    /// `CONTROL_VETH`.
+    ControlVeth(u32),
     /// `BACKEND_STATS`: an index gets a task, with counters at zero, or is freed.
     Stats(u32, Option<u64>),
     /// `TRAFFIC`: added with zeros, or removed.
@@ -90,6 +92,9 @@ pub(crate) fn removed_addresses(old: &Contents, new: &Contents) -> impl Iterator
 fn write(old: &Contents, new: &Contents, out: &mut Vec<Change>) {
     if old.config != new.config {
         out.push(Change::Config(new.config));
+    }
+    if old.control_veth != new.control_veth {
+        out.push(Change::ControlVeth(new.control_veth));
     }
     // Allowed services are written before the policies that exclude all others.
     out.extend(new.allowed.difference(&old.allowed).map(|k| Change::Allowed(*k, true)));
@@ -249,6 +254,7 @@ fn common(old: &Contents, new: &Contents) -> Contents {
         ingress_tasks: map(&old.ingress_tasks, &new.ingress_tasks),
         node_addresses: old.node_addresses.intersection(&new.node_addresses).copied().collect(),
         masquerade: old.masquerade,
+        control_veth: old.control_veth,
         egress_interfaces: map(&old.egress_interfaces, &new.egress_interfaces),
         routes: map(&old.routes, &new.routes),
         sources: map(&old.sources, &new.sources),

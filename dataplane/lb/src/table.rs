@@ -62,6 +62,8 @@ pub struct NodeSettings {
     pub overlay: Option<Ipv4Addr>,
     /// Index of the overlay device.
     pub overlay_ifindex: u32,
+    /// Index of the veth for calls between nodes; 0: there is none.
+    pub control_ifindex: u32,
     /// Index of the uplink.
     pub uplink_ifindex: u32,
     /// MTU of the overlay device, bytes.

@@ -259,6 +259,10 @@ pub const fn id(object: &str) -> u64 {
     if hash == 0 { 1 } else { hash }
 }
 
+/// The TCP port at which a node's overlay address accepts other nodes' calls, whichever port its
+/// host listens on. Map `CONTROL_VETH` (array of one) has the index of the veth that leads to it, or 0.
+pub const CONTROL_PORT: u16 = 2_377;
+
 /// Map `CONFIG` (array of one): the programs' settings for this node.
 #[repr(C)]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -7,9 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use aya::programs::{
-    SchedClassifier, TcAttachType,
-    tc::{SchedClassifierLink, qdisc_add_clsact},
+use aya::{
+    maps::Array,
+    programs::{
+        SchedClassifier, TcAttachType,
+        tc::{SchedClassifierLink, qdisc_add_clsact},
+    },
 };
 use shoal_maps::{DropReason, HOST_VETH_MACS};
 use shoal_test_support::PATIENCE;
@@ -179,6 +182,22 @@ impl Node {
         }
         let links = attach_at(TcAttachType::Egress, &mut self.tables, "from_host", &["lo"]);
         self.links.extend(links);
+    }
+
+    /// Makes the second container's veth the control veth, in place of a container's.
+    ///
+    /// # Panics
+    ///
+    /// When a part cannot be made.
+    pub fn control_veth(&mut self) {
+        self.links.clear();
+        for (program, interface) in
+            [("from_container", "task-a"), ("from_control", "task-b"), ("from_overlay", "shoal0")]
+        {
+            self.links.extend(attach(&mut self.tables, program, &[interface]));
+        }
+        let map = self.tables.object.map_mut("CONTROL_VETH").expect("a map");
+        Array::try_from(map).and_then(|mut map| map.set(0, self.b, 0)).expect("CONTROL_VETH");
     }
 
     /// Adds the device for plain packets, on VXLAN's port.

@@ -7,6 +7,7 @@
 //! | cgroup, TCP callbacks and `setsockopt()` | `tcp_distance`, `tcp_choice` | [`congestion`] |
 //! | tcx ingress, host side of each container's veth | `from_container` | [`container`] |
 //! | tcx ingress, `shoal0` (no link header) | `from_overlay` | [`overlay`] |
+//! | tcx ingress, `shoal-ctl` | `from_control` | [`control`] |
 //! | tcx ingress, uplinks | `from_uplink` | [`uplink`] |
 //! | tcx ingress, the host's other interfaces | `from_link` | [`egress`] |
 //! | tcx egress, uplinks and other interfaces | `to_link` | [`to_link`] |
@@ -34,6 +35,7 @@ mod client_lists;
 mod clients;
 mod congestion;
 mod container;
+mod control;
 mod counters;
 mod deliver;
 mod destinations;
@@ -211,6 +213,12 @@ pub fn from_host(ctx: TcContext) -> i32 {
 #[classifier]
 pub fn from_overlay(ctx: TcContext) -> i32 {
     verdict(&ctx, EventHook::Overlay, overlay::handle(&ctx))
+}
+
+/// Packets from this node's daemon to another node's.
+#[classifier]
+pub fn from_control(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Container, control::from_daemon(&ctx))
 }
 
 /// TCP and UDP of the routing mesh, from the tunnel.

@@ -26,6 +26,8 @@ pub(crate) const SPARSE: u32 = BPF_F_NO_PREALLOC;
 #[map]
 pub(crate) static CONFIG: Array<NodeConfig> = Array::with_max_entries(1, 0);
 #[map]
+pub(crate) static CONTROL_VETH: Array<u32> = Array::with_max_entries(1, 0);
+#[map]
 pub(crate) static ENDPOINTS: HashMap<Address, Endpoint> =
     HashMap::with_max_entries(MAX_ENDPOINTS, SPARSE);
 #[map]

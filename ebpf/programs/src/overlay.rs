@@ -9,7 +9,7 @@ use shoal_maps::{
 };
 
 use crate::{
-    Refusal, clients, deliver, egress,
+    Refusal, clients, control, deliver, egress,
     flows::{self, Entry},
     fragments,
     geneve::{self, Inner},
@@ -73,12 +73,15 @@ pub(crate) fn to_container(packet: &mut Packet<'_>, sender: &Endpoint) -> Result
     deliver::into_container(packet, receiver)
 }
 
-/// Packets for this node itself: those of the routing mesh, multicast of containers, and the
-/// overlay engine's echoes.
+/// Packets for this node itself: those of the routing mesh, multicast of containers, the
+/// overlay engine's echoes, and other nodes' calls.
 #[inline(always)]
 fn from_node(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
     if packet.fragment {
         return Err(DropReason::Fragment.into());
+    }
+    if control::is_call(packet) {
+        return control::to_daemon(packet, sender);
     }
     let echo = ping::is_icmp(packet);
     if !echo && !geneve::is_geneve(packet) {

@@ -138,6 +138,8 @@ pub(crate) struct NodeLinks {
     pub(crate) uplink_ifindex: u32,
     /// The uplink itself, which may have no Ethernet headers.
     pub(crate) outer_ifindex: u32,
+    /// Index of the veth for calls between nodes; 0: there is none.
+    pub(crate) control_ifindex: u32,
     pub(crate) overlay_mtu: u32,
     pub(crate) label_key: u64,
     pub(crate) addresses: Vec<IpAddr>,
@@ -166,6 +168,7 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
         node: NodeSettings {
             overlay: table.overlay,
             overlay_ifindex: node.overlay_ifindex,
+            control_ifindex: node.control_ifindex,
             uplink_ifindex: node.uplink_ifindex,
             overlay_mtu: node.overlay_mtu,
             label_key: node.label_key,

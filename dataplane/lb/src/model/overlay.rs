@@ -5,10 +5,11 @@ use super::{
     geneve,
     names::{ip, port},
     packet::{End, TCP, dropped},
-    run::Run,
+    run::{Run, put_ethernet},
 };
 use shoal_maps::{
-    Address, DropReason, Endpoint, FROM_TASK, Flow, FlowAction, FlowKey, PortKey, masked_port,
+    Address, CONTROL_PORT, DropReason, Endpoint, FROM_TASK, Flow, FlowAction, FlowKey, PortKey,
+    masked_port,
 };
 
 impl Run<'_> {
@@ -57,16 +58,20 @@ impl Run<'_> {
         Ok(self.into_container(packet, receiver))
     }
 
-    /// Packets for this node itself: those of the routing mesh, and the overlay engine's echoes.
+    /// Packets for this node itself: those of the routing mesh, echoes, and other nodes' calls.
     fn from_node(&mut self, packet: &mut Packet, sender: &Endpoint) -> Result<Verdict, Refusal> {
         let node = packet.source;
         self.step(format!("from {} to this node itself", ip(node)));
         if packet.fragment {
             return dropped(DropReason::Fragment, "nodes send each other no fragments");
         }
+        if is_call(packet) {
+            return self.to_daemon(packet, sender);
+        }
         let echo = packet.is_icmp();
         if !echo && !geneve::is_geneve(packet) {
-            let why = "a node's overlay address accepts only ping and packets of the routing mesh";
+            let why =
+                "a node's overlay address accepts only ping, nodes' calls and the routing mesh";
             return dropped(DropReason::NoEndpoint, why);
         }
         if sender.task != 0 && !echo {
@@ -99,6 +104,19 @@ impl Run<'_> {
             _ if vni & FROM_TASK != 0 => self.to_client(packet, vni & !FROM_TASK),
             _ => self.to_task(packet, node, vni),
         }
+    }
+
+    /// Delivers a packet of another node's call.
+    fn to_daemon(&mut self, packet: &mut Packet, sender: &Endpoint) -> Result<Verdict, Refusal> {
+        if sender.task != 0 {
+            return dropped(DropReason::NoEndpoint, "only other nodes may call the control port");
+        }
+        if self.contents.control_veth == 0 {
+            return dropped(DropReason::NoEndpoint, "this node takes no calls through the tunnel");
+        }
+        self.step("a call between nodes, for the daemon's network namespace");
+        put_ethernet(packet, [0; 6], [0; 6]);
+        Ok(Verdict::Container(self.contents.control_veth))
     }
 
     /// Delivers a client's packet to a task of this node.
@@ -210,4 +228,13 @@ impl Run<'_> {
         geneve::decapsulate(packet);
         Ok(self.out_to_client(packet))
     }
+}
+
+/// Whether the packet goes to the control port, or answers from it.
+fn is_call(packet: &Packet) -> bool {
+    const PORT: [u8; 2] = CONTROL_PORT.to_be_bytes();
+    if packet.v6 || packet.protocol != TCP || !packet.ports {
+        return false;
+    }
+    packet.destination_port == PORT || packet.source_port == PORT && !packet.opens()
 }

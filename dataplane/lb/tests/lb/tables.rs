@@ -36,6 +36,7 @@ fn web(tasks: &[u8]) -> LbTable {
         node: NodeSettings {
             overlay: Some(Ipv4Addr::new(10, 0, 0, 2)),
             overlay_ifindex: 7,
+            control_ifindex: 0,
             uplink_ifindex: 2,
             overlay_mtu: 1_380,
             label_key: 0,
@@ -498,6 +499,7 @@ fn kinds(changes: &[Change]) -> Vec<&'static str> {
             Change::Port(_, None) => "no port",
             Change::NodeAddress(_, true) => "node address",
             Change::NodeAddress(_, false) => "no node address",
+            Change::ControlVeth(_) => "control veth",
             Change::Masquerade(_) => "masquerade",
             Change::EgressInterface(_, Some(_)) => "egress interface",
             Change::EgressInterface(_, None) => "no egress interface",
@@ -626,6 +628,7 @@ fn replay(old: &Contents, new: &Contents) -> Contents {
             Change::Vip(k, ref v) => put(&mut now.vips, k, v.clone()),
             Change::Port(k, v) => put(&mut now.ports, k, v),
             Change::PortTasks(k, ref v) => put(&mut now.port_tasks, k, v.clone()),
+            Change::ControlVeth(ifindex) => now.control_veth = ifindex,
             Change::Masquerade(value) => now.masquerade = value,
             Change::EgressInterface(k, v) => put(&mut now.egress_interfaces, k, v),
             Change::Route(k, v) => put(&mut now.routes, k, v),

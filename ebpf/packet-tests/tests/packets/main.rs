@@ -5,6 +5,7 @@ mod clients;
 mod complete_sum;
 mod congestion;
 mod connections;
+mod control;
 mod destinations;
 mod direct;
 mod egress;

@@ -37,6 +37,7 @@ fn every_program_is_accepted_by_the_verifier() {
             "egress",
             "flood",
             "from_container",
+            "from_control",
             "from_host",
             "from_link",
             "from_node",

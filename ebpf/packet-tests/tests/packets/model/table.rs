@@ -200,6 +200,7 @@ impl RandomTable {
             node: NodeSettings {
                 overlay: Some(overlay(NODES[0])),
                 overlay_ifindex: links.tunnel,
+                control_ifindex: 0,
                 uplink_ifindex: links.uplink,
                 overlay_mtu: 1_420,
                 label_key: 0,
