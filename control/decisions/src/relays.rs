@@ -1,5 +1,6 @@
-//! Decides whether managers become peers of all nodes, so that they can relay overlay packets.
-//! Clusters whose nodes appear to reach each other get no additional peers.
+//! Decides which nodes become peers of all others: managers, so that they can relay overlay packets,
+//! and nodes that others may be able to call only through the tunnel. Clusters whose nodes appear to
+//! reach each other get no additional peers.
 use shoal_model::{Node, State};
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -33,7 +34,14 @@ pub(crate) fn is_behind_nat(node: &Node) -> bool {
 /// Ids of the nodes that are peers of all others. `present` has the reach of every node.
 pub(crate) fn relays(state: &State, present: &BTreeSet<Reach>) -> BTreeSet<String> {
     if present.len() > 1 || present.contains(&Reach::Uncertain) {
-        return state.managers().map(|manager| manager.id.clone()).collect();
+        // One node of each pair is enough, so IPv4 nodes do not become each other's peers.
+        let needs_tunnel = |node: &&Node| match Reach::of(node) {
+            Some(Reach::Uncertain) => true,
+            Some(Reach::Ipv6) => present.contains(&Reach::Ipv4),
+            Some(Reach::Ipv4) | None => false,
+        };
+        let called = state.nodes.values().filter(needs_tunnel);
+        return state.managers().chain(called).map(|node| node.id.clone()).collect();
     }
     BTreeSet::new()
 }

@@ -693,7 +693,7 @@ fn nodes_know_the_names_on_a_node_local_network_and_reach_them_without_the_tunne
 }
 
 #[test]
-fn a_manager_is_a_peer_of_all_nodes_only_while_one_may_need_a_relay() {
+fn a_node_that_may_need_a_relay_makes_itself_and_the_managers_peers_of_all() {
     let mut world = World::new();
     for id in NODES {
         world.node(id);
@@ -719,11 +719,11 @@ fn a_manager_is_a_peer_of_all_nodes_only_while_one_may_need_a_relay() {
         assert_equal(&anew, &tables, &world.state);
         NODES.map(|id| assignment(&world.state, id).table.peers.len())
     };
-    let star = [3, 1, 1, 1];
+    let stars = [3, 3, 2, 2];
     assert_eq!(peers_after(|n| n.status.addr = "192.0.2.1".into()), [0; 4]);
-    assert_eq!(peers_after(|n| n.status.addr = "198.51.100.1".into()), star);
+    assert_eq!(peers_after(|n| n.status.addr = "198.51.100.1".into()), stars);
     assert_eq!(peers_after(|n| n.status.addr = "192.0.2.1".into()), [0; 4]);
-    assert_eq!(peers_after(|n| n.labels.extend([("shoal.relay".into(), "true".into())])), star);
+    assert_eq!(peers_after(|n| n.labels.extend([("shoal.relay".into(), "true".into())])), stars);
     assert_eq!(peers_after(|n| n.labels.clear()), [0; 4]);
-    assert_eq!(peers_after(|n| n.overlay.endpoint = "[2001:db8::1]:1".parse().ok()), star);
+    assert_eq!(peers_after(|n| n.overlay.endpoint = "[2001:db8::1]:1".parse().ok()), stars);
 }
