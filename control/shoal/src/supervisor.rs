@@ -81,11 +81,17 @@ async fn stand_in(arguments: &DaemonArguments, turn: Turn) -> Result<()> {
         let _ = runtime.block_on(async { timeout(LAST_STEP, last_step).await });
         process::exit(0)
     });
-    keep_leases(arguments);
+    let dialer = Dialer::default();
+    let session = presence::saved_session(&arguments.data_root);
+    let broker = session.map(|session| Arc::new(session) as Arc<dyn CallBackBroker>);
+    if let Some(broker) = &broker {
+        dialer.set_broker(broker);
+    }
+    keep_leases(arguments, dialer.clone());
     let errors = RepeatedErrors::default();
     let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
     let _tasks = loop {
-        match start(arguments, &plane).await.map_err(|error| format!("{error:#}")) {
+        match start(arguments, &plane, &dialer).await.map_err(|error| format!("{error:#}")) {
             Ok(tasks) => break tasks,
             Err(error) if errors.is_new("start", &error) => {
                 tracing::error!("cannot run the data plane; trying again: {error}");
@@ -99,23 +105,24 @@ async fn stand_in(arguments: &DaemonArguments, turn: Turn) -> Result<()> {
 }
 
 /// Renews the leases, until the process ends.
-fn keep_leases(DaemonArguments { data_root, exec_root, .. }: &DaemonArguments) {
+fn keep_leases(DaemonArguments { data_root, exec_root, .. }: &DaemonArguments, dialer: Dialer) {
     if let Ok(Some(certificate)) = CertificateDir::new(data_root).load() {
         let duties = data_root.join("volumes").join(shoal_volumes::STANDBY_DIRECTORY);
         let leases = shoal_containers::Leases::beside(&exec_root.join("containers"));
-        let session = presence::saved_session(data_root);
-        let broker = session.map(|session| Arc::new(session) as Arc<dyn CallBackBroker>);
-        shoal_common::spawn(async move {
-            let dialer = Dialer::default();
-            if let Some(broker) = &broker {
-                dialer.set_broker(broker);
-            }
-            shoal_standbys::renew_saved_leases(duties, leases, dialer, certificate).await;
-        });
+        shoal_common::spawn(shoal_standbys::renew_saved_leases(
+            duties,
+            leases,
+            dialer,
+            certificate,
+        ));
     }
 }
 
-async fn start(arguments: &DaemonArguments, plane: &Arc<NodePlane>) -> Result<JoinSet<()>> {
+async fn start(
+    arguments: &DaemonArguments,
+    plane: &Arc<NodePlane>,
+    dialer: &Dialer,
+) -> Result<JoinSet<()>> {
     let (data_root, addresses) = (&arguments.data_root, arguments.networks.addresses()?);
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
     OwnNetworks::open(data_root, &hostname, &addresses, Arc::clone(plane) as _).await?;
@@ -145,6 +152,7 @@ async fn start(arguments: &DaemonArguments, plane: &Arc<NodePlane>) -> Result<Jo
         public_address: Some(record.data_path).filter(|public| *public != record.local()),
         wants_spans: matches!(collector, Ok(Some(_))),
         session,
+        dialer,
     })
     .await
 }

@@ -70,6 +70,23 @@ impl NetNs {
         NetNs::open(path)
     }
 
+    /// Creates an empty namespace without a file. It ends with its last clone and its last socket.
+    ///
+    /// # Errors
+    /// Without CAP_SYS_ADMIN.
+    pub fn anonymous() -> Result<NetNs, LinksError> {
+        let path = PathBuf::from("/proc/thread-self/ns/net");
+        let opened = on_a_thread(|| {
+            // SAFETY: only the network namespace of this thread changes, and the thread ends here.
+            unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?;
+            File::open(&path)
+        });
+        match opened {
+            Ok(file) => Ok(NetNs { path, file: Arc::new(file.into()) }),
+            Err(source) => Err(LinksError::NetNs { action: "create", path, source }),
+        }
+    }
+
     /// Opens a namespace created by [`NetNs::create`], or one of `/proc/PID/ns/net`.
     ///
     /// # Errors

@@ -10,6 +10,9 @@
 //! - `ip_unprivileged_port_start`, `ping_group_range`: as in Docker's containers, so that an unprivileged process may
 //!   serve port 80 and ping.
 //!
+//! Inside the namespace for calls between nodes: the same, and `tcp_reflect_tos`, so that both directions of a transfer
+//! are marked.
+//!
 //! On a container's interface on one of the host: `arp_notify`, `ndisc_notify`, so that other hosts learn at once which
 //! MAC address its addresses have now.
 //!
@@ -47,6 +50,14 @@ pub(crate) fn set_container() -> Result<(), LinksError> {
 /// Lets a guest's namespace forward packets, also those from the address of its own interface.
 pub(crate) fn set_guest() -> Result<(), LinksError> {
     set("ipv4/conf/all/forwarding", "1").and_then(|()| set("ipv4/conf/all/accept_local", "1"))
+}
+
+/// Gives each accepted connection the DSCP of its client's SYN. Call it in the listener's namespace.
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn reflect_dscp() -> Result<(), LinksError> {
+    set("ipv4/tcp_reflect_tos", "1")
 }
 
 /// Makes an interface announce its addresses when it is set up.

@@ -34,7 +34,10 @@ pub(crate) fn take(world: &World) -> anyhow::Result<BTreeMap<String, u64>> {
                 add("mounts".to_owned(), 1);
             }
         }
-        add("links".to_owned(), of_host("net/dev")?.lines().skip(2).count() as u64);
+        // The one veth for calls between nodes comes with the first peer, and stays.
+        let is_of_services = |link: &&str| !link.contains("shoal-ctl:");
+        let links = of_host("net/dev")?.lines().skip(2).filter(is_of_services).count();
+        add("links".to_owned(), links as u64);
         add("cgroups".to_owned(), cgroups(&node)?.len() as u64);
         let pins = entries(&node.bpf_root()).into_iter().flat_map(|layout| entries(&layout));
         let of_veths = pins.filter(|pin| pin.to_string_lossy().contains("link-from_container"));

@@ -507,6 +507,7 @@ impl Start {
             _threads: self.threads,
         });
         let listener = ControlListener::from(listener)
+            .with_tunnel(shared.dialer.inbox())
             .with_relay(self.config.relay)
             .with_switchboard(shared.switchboard.clone());
         shared.serve(listener, self.config.routes);

@@ -84,7 +84,7 @@ pub struct AgentConfig {
     pub exchange: Arc<Exchange>,
     /// The node's server for other nodes.
     pub server: Arc<PeerServer>,
-    /// Connects to other nodes. The agent requests its call-backs.
+    /// Connects to other nodes. The agent provides its tunnel and requests its call-backs.
     pub dialer: Dialer,
     /// Address on which a worker serves other nodes. On a manager, the manager's server does that.
     pub listen: SocketAddr,
@@ -242,7 +242,18 @@ impl Agent {
         let named = (plane.clone(), hostname);
         tasks.spawn(supervised("flows", named, |(plane, name)| plane.publish_flows(name)));
         follower::run_plane(&mut tasks, &plane, http);
-        let fetcher = ResultFetcher::new(&plane, &session_config, Some(plane.own_check_results()));
+        crate::tunnel::lend_tunnel(&mut tasks, &plane, &config.dialer);
+        let inbox = config.dialer.inbox();
+        let accepted = inbox.sender();
+        tasks.spawn(supervised("calls through the tunnel", plane.clone(), move |plane| {
+            plane.accept_from_peers(accepted.clone())
+        }));
+        let fetcher = ResultFetcher::new(
+            &plane,
+            &session_config,
+            &config.dialer,
+            Some(plane.own_check_results()),
+        );
         tasks.spawn(supervised("readiness results", fetcher, ResultFetcher::run));
         let node_plane = Arc::clone(&config.plane);
         tasks.spawn(supervised("addresses", node_plane, NodePlane::free_addresses));
@@ -276,7 +287,9 @@ impl Agent {
         tasks.spawn(supervised(
             "the server for other nodes",
             (config.server, session_config.certificate.clone()),
-            move |(server, certificate)| server.serve(listen, advertise, certificate),
+            move |(server, certificate)| {
+                server.serve(listen, advertise, inbox.clone(), certificate)
+            },
         ));
         tasks.spawn(supervised(
             "assignments",

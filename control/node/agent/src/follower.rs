@@ -16,6 +16,7 @@ use crate::{
 };
 use anyhow::Result;
 use shoal_common::{boxed, supervised};
+use shoal_identity::Dialer;
 use shoal_model::{NodeAssignment, NodeTable, TableTask, TaskState, WrongBase};
 use shoal_network::{Bans, ClusterSettings, NodePlane, Plane};
 use shoal_rpc::{Assignment, LogSubscription, Section};
@@ -42,6 +43,8 @@ pub struct FollowerConfig<'a> {
     pub wants_spans: bool,
     /// `None` if the node's key is locked. The last table then stays.
     pub session: Option<SessionConfig>,
+    /// Connects to other nodes. The follower provides its tunnel.
+    pub dialer: &'a Dialer,
 }
 
 /// Keeps the data plane of a node without a daemon running and up to date.
@@ -83,13 +86,15 @@ impl Follower {
         last.iter().for_each(|last| follower.set_table(last));
         let mut tasks = JoinSet::new();
         run_plane(&mut tasks, &plane, Arc::clone(&follower.http));
+        crate::tunnel::lend_tunnel(&mut tasks, &plane, config.dialer);
         tasks.spawn(boxed(OwnerWatch::of(config.plane).run(Arc::clone(&plane))));
         let received = (Arc::clone(&follower), follower.assignments.subscribe());
         tasks.spawn(supervised("assignments", received, |(follower, received)| {
             follower.apply(received)
         }));
+        let dialer = config.dialer;
         if let Some(config) = config.session {
-            let fetcher = ResultFetcher::new(&plane, &config, None);
+            let fetcher = ResultFetcher::new(&plane, &config, dialer, None);
             tasks.spawn(supervised("readiness results", fetcher, ResultFetcher::run));
             let session = Session { config, handler: follower, state: watch::Sender::default() };
             tasks.spawn(boxed(session.run()));

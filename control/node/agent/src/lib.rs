@@ -46,6 +46,7 @@ mod session;
 mod starts;
 mod task_socket;
 mod traffic;
+mod tunnel;
 mod unneeded;
 
 pub use agent::{Agent, AgentConfig, uplink};

@@ -9,6 +9,7 @@ mod calls;
 mod checks;
 mod children;
 mod clients;
+mod control_veth;
 mod drains;
 mod edge;
 mod egress_firewall;
@@ -43,6 +44,7 @@ pub use crate::checks::{CheckingNode, CheckingNodes, ResultUpdate, Urgency};
 pub use arriving::ArrivingAddress;
 pub use calls::CallObserver;
 pub(crate) use children::{remove_parents, update_parents};
+pub(crate) use control_veth::CONTROL_VETH;
 pub use drains::{CallerNode, Ends};
 pub use edge::{EdgeConfig, HostFirewall};
 pub use node_ports::{ClosedPort, ProbeError, closed_to_nodes};
@@ -125,6 +127,8 @@ pub struct Plane {
     requests: requests::RequestState,
     routed: routed::Given,
     plain: Mutex<plain::PlainState>,
+    /// `None` until the node has a peer.
+    control_veth: watch::Sender<Option<control_veth::ControlVeth>>,
     ports: Mutex<HostPorts>,
     /// Where the daemon serves, by IP protocol number.
     pub(crate) daemon_ports: Vec<(u8, std::net::SocketAddr)>,
@@ -262,6 +266,7 @@ impl Plane {
             requests: requests::RequestState::default(),
             routed: routed::Given::default(),
             plain: Mutex::default(),
+            control_veth: watch::Sender::new(None),
             ports: Mutex::new(ports),
             daemon_ports: Vec::new(),
             plugins: None,
@@ -407,6 +412,9 @@ impl Plane {
         if let Err(error) = self.remove_plain().await {
             tracing::warn!("cannot remove the paths of the trusted subnet: {error:#}");
         }
+        if let Err(error) = self.remove_control_veth().await {
+            tracing::warn!("cannot remove the interface {CONTROL_VETH}: {error:#}");
+        }
         for task in self.attached_tasks() {
             self.detach(&task).await;
         }
@@ -442,6 +450,7 @@ impl Plane {
         self.requests.end();
         self.desired.lock().checks.end();
         self.plain.lock().maps = None;
+        self.control_veth.send_replace(None);
         *self.ports.lock() = HostPorts::default();
         drop(self.lb.lock().take());
     }

@@ -4,7 +4,7 @@
 //! or groups.
 use crate::{
     node_plane::{NAMESPACES, NET_SOCKET},
-    plane::{OVERLAY, PLAIN_DEVICE, launch},
+    plane::{CONTROL_VETH, OVERLAY, PLAIN_DEVICE, launch},
 };
 use anyhow::{Context, Result};
 use shoal_common::boxed;
@@ -36,6 +36,7 @@ pub async fn tear_down(exec_root: &Path, bpf_root: &Path) -> Result<()> {
         links.detach_veth(&veth).await?;
     }
     links.remove(PLAIN_DEVICE).await?;
+    links.remove(CONTROL_VETH).await?;
     links.remove_host_veth().await?;
     // A kernel without nftables has no rules.
     let _ = shoal_links::set_firewall_rules(None);

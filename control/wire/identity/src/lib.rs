@@ -49,8 +49,8 @@ pub use token::{JoinToken, RootDigest, TokenError};
 pub use transport::{
     Booking, CLIENT_KEEPALIVE_TIMEOUT, CONNECT_TIMEOUT, CallBackBroker, ConnectTimeouts,
     ControlListener, Destination, Dialer, MAX_CONNECTIONS, MAX_STREAMS, REACH_TIMEOUT, RELAY_ALPN,
-    RaftListener, RelayHandler, Rendezvous, Switchboard, Ticket, TooManyCallBacks, chain, connect,
-    connect_for_bulk, connect_for_streams, connect_measured, connect_quietly, connect_to_node,
-    connect_within, fetch_clock_offset, fetch_root, serve,
+    RaftListener, RelayHandler, Rendezvous, Switchboard, Ticket, TooManyCallBacks, Traffic, Tunnel,
+    TunnelInbox, chain, connect, connect_for_bulk, connect_for_streams, connect_measured,
+    connect_quietly, connect_to_node, connect_within, fetch_clock_offset, fetch_root, serve,
 };
 pub use trust::Trust;

@@ -2,26 +2,26 @@
 
 mod acceptor;
 mod authorized;
+mod call_backs;
 mod client;
 mod dialer;
 mod listener;
 mod preamble;
 mod server;
-mod switchboard;
-mod ticket;
+mod tunnel;
 
 pub use acceptor::MAX_CONNECTIONS;
+pub use call_backs::{Booking, CallBackBroker, Rendezvous, Switchboard, Ticket, TooManyCallBacks};
 pub use client::{
     CLIENT_KEEPALIVE_TIMEOUT, ConnectTimeouts, REACH_TIMEOUT, connect, connect_for_bulk,
     connect_for_streams, connect_measured, connect_quietly, connect_to_node, connect_within,
     fetch_clock_offset, fetch_root,
 };
-pub use dialer::{CallBackBroker, Destination, Dialer};
+pub use dialer::{Destination, Dialer};
 pub use listener::{ControlListener, RelayHandler};
 pub use preamble::RELAY_ALPN;
 pub use server::{RaftListener, serve};
-pub use switchboard::{Booking, Switchboard, TooManyCallBacks};
-pub use ticket::{Rendezvous, Ticket};
+pub use tunnel::{Traffic, Tunnel, TunnelInbox};
 
 use rustls::{AlertDescription, CertificateError, OtherError};
 use std::{error::Error, io, time::Duration};

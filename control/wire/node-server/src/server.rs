@@ -1,7 +1,9 @@
 //! Serves a node's services: on a worker at a listener of its own, on a manager in the manager's
 //! server.
 use shoal_common::boxed;
-use shoal_identity::{Members, MembershipStatus, NodeCertificate, chain, server_config};
+use shoal_identity::{
+    ControlListener, Members, MembershipStatus, NodeCertificate, TunnelInbox, chain, server_config,
+};
 use shoal_model::Role;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
@@ -54,13 +56,14 @@ impl PeerServer {
         self.services.clone()
     }
 
-    /// Serves other nodes at `listen` while this node is a worker. Never returns while the
+    /// Serves other nodes at `listen` and in the tunnel while this node is a worker. Never returns while the
     /// certificate's sender lives. Other nodes reach it at `advertise`.
     #[boxed]
     pub async fn serve(
         self: Arc<Self>,
         listen: SocketAddr,
         advertise: SocketAddr,
+        tunnel: TunnelInbox,
         mut certificate: watch::Receiver<Arc<NodeCertificate>>,
     ) {
         let has_role = |role: Role| move |c: &Arc<NodeCertificate>| c.identity().role == role;
@@ -73,7 +76,7 @@ impl PeerServer {
                 }
             }
             let listener = match TcpListener::bind(listen).await {
-                Ok(listener) => listener,
+                Ok(listener) => ControlListener::from(listener).with_tunnel(tunnel.clone()),
                 Err(error) => {
                     if waited == FREE_WAIT {
                         tracing::warn!(
@@ -106,7 +109,7 @@ impl PeerServer {
 
     async fn serve_at(
         &self,
-        listener: TcpListener,
+        listener: ControlListener,
         mut certificate: watch::Receiver<Arc<NodeCertificate>>,
         end: impl Future<Output = ()> + Send,
     ) {

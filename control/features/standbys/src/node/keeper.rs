@@ -183,6 +183,7 @@ impl Work {
                 certificate.as_deref(),
                 &source.writer,
                 source.addr,
+                shoal_identity::Traffic::Bulk,
             )
             .await?;
             Link::open(writer, self.id, self.ended.clone()).await

@@ -7,7 +7,9 @@
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt as _, unfold};
 use serde::{Deserialize, Serialize};
-use shoal_identity::{Dialer, NodeCertificate, chain, connect_for_bulk, node_config};
+use shoal_identity::{
+    Dialer, NodeCertificate, Traffic, chain, connect_for_bulk, connect_to_node, node_config,
+};
 use shoal_model::standby::{PairId, Round};
 use shoal_rpc::{StandbyPiece, standby_client::StandbyClient};
 use shoal_volume_copies::{Description, HEARTBEAT, refused};
@@ -62,14 +64,17 @@ pub(super) async fn connect(
     certificate: Option<&NodeCertificate>,
     node: &str,
     addr: Option<SocketAddr>,
+    traffic: Traffic,
 ) -> Result<StandbyClient<Channel>, Status> {
     let (certificate, addr) = certificate.zip(addr).ok_or_else(|| lost(()))?;
     let unreachable = |error| Status::unavailable(chain(&error));
     let tls = node_config(certificate, node).map_err(unreachable)?;
-    connect_for_bulk(dialer.node(node, addr), tls)
-        .await
-        .map(StandbyClient::new)
-        .map_err(unreachable)
+    let to = dialer.node(node, addr);
+    let channel = match traffic {
+        Traffic::Calls => connect_to_node(to, tls).await,
+        Traffic::Bulk => connect_for_bulk(to, tls).await,
+    };
+    channel.map(StandbyClient::new).map_err(unreachable)
 }
 
 fn piece(word: &Word) -> Result<StandbyPiece, Status> {

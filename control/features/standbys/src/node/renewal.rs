@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use shoal_common::{boxed, tick};
 use shoal_containers::{Leases, uptime};
 use shoal_decisions::standby::{LEASE, StandbyNode};
-use shoal_identity::{Dialer, NodeCertificate};
+use shoal_identity::{Dialer, NodeCertificate, Traffic};
 use shoal_rpc::LeaseRequest;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -41,7 +41,9 @@ pub(super) async fn run(
                 let mut client = match known {
                     Some(client) => client,
                     None => {
-                        link::connect(dialer, certificate.as_deref(), &duty.pair.standby, duty.peer)
+                        let own = certificate.as_deref();
+                        // A lease must not wait behind the transfers.
+                        link::connect(dialer, own, &duty.pair.standby, duty.peer, Traffic::Calls)
                             .await
                             .ok()?
                     }

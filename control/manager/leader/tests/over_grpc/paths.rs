@@ -98,7 +98,8 @@ async fn a_node_without_a_session_is_asked_at_its_server() {
     let (served, mut served_at) = watch::channel(None);
     let server = PeerServer::new(Routes::new(paths_server(Arc::new(prober))), served);
     let certificate = watch::Sender::new(Arc::new(node));
-    let serving = tokio::spawn(server.serve(addr, addr, certificate.subscribe()));
+    let serving =
+        tokio::spawn(server.serve(addr, addr, Default::default(), certificate.subscribe()));
     timeout(PATIENCE, served_at.wait_for(Option::is_some)).await.unwrap().unwrap();
     assert_eq!(report().await, Overlay { mtu: 1_380, ..Overlay::default() });
     serving.abort();

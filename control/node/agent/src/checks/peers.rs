@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{managers::KnownManager, session::SessionConfig};
 use shoal_common::{boxed, next_tick};
-use shoal_identity::{CallBackBroker, Dialer};
+use shoal_identity::Dialer;
 use shoal_model::checks::ResultReport;
 use shoal_network::{CheckingNodes, Plane};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -42,11 +42,11 @@ impl ResultFetcher {
     pub(crate) fn new(
         plane: &Arc<Plane>,
         session: &SessionConfig,
+        dialer: &Dialer,
         own: Option<watch::Receiver<ResultReport>>,
     ) -> ResultFetcher {
         let session = Arc::new(session.clone());
-        let dialer = Dialer::default();
-        dialer.set_broker(&(Arc::clone(&session) as Arc<dyn CallBackBroker>));
+        let dialer = dialer.clone();
         let tunnel = Arc::new(ResultTunnel::new(Arc::clone(plane), own.clone()));
         ResultFetcher { plane: Arc::clone(plane), session, own, dialer, tunnel }
     }

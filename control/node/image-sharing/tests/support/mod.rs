@@ -110,7 +110,12 @@ impl Node {
 
     fn serve(&mut self) {
         let certificate = self.certificate.subscribe();
-        self.tasks.spawn(self.server.clone().serve(self.addr, self.addr, certificate));
+        self.tasks.spawn(self.server.clone().serve(
+            self.addr,
+            self.addr,
+            Default::default(),
+            certificate,
+        ));
     }
 
     fn add(&self, new: NewImage, layers: &[Vec<u8>]) -> String {

@@ -146,7 +146,7 @@ pub async fn connect_to_node(
     Ok(dial(endpoint, CONNECT_TIMEOUT.into(), None, NO_BUFFER, to, tls).await?.0)
 }
 
-/// Connects to a node for large transfers.
+/// Connects to a node for large transfers, which yield to other traffic in the tunnel.
 #[boxed]
 pub async fn connect_for_bulk(
     to: Destination,
@@ -157,7 +157,7 @@ pub async fn connect_for_bulk(
         .initial_stream_window_size(stream)
         .initial_connection_window_size(connection)
         .max_frame_size(BULK_FRAME);
-    Ok(dial(endpoint, CONNECT_TIMEOUT.into(), None, BULK_READ, to, tls).await?.0)
+    Ok(dial(endpoint, CONNECT_TIMEOUT.into(), None, BULK_READ, to.for_bulk(), tls).await?.0)
 }
 
 /// `read_buffer`: bytes that are read from the socket at once. Also returns the round trip.
@@ -226,13 +226,13 @@ async fn open(
         secure(connector, tcp, to.addr, began, limit, read_buffer).await
     };
     let Some(node) = &to.node else { return direct.await };
-    let Some(broker) = node.broker() else { return direct.await };
-    let call_back = async {
-        let began = Instant::now();
-        let tcp = broker.request(&node.id).await?.connect().await?;
-        secure(connector, tcp, to.addr, began, limit, read_buffer).await
-    };
-    node.race(boxed(direct), &is_accepted, boxed(call_back)).await
+    node.connect(boxed(direct), &is_accepted, |way| {
+        boxed(async move {
+            let began = Instant::now();
+            secure(connector, way.await?, to.addr, began, limit, read_buffer).await
+        })
+    })
+    .await
 }
 
 /// The TLS handshake of [`open`], for an attempt that started at `began`.
@@ -273,7 +273,7 @@ fn is_closed(error: &io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
 }
 
-fn no_answer(within: Duration) -> io::Error {
+pub(super) fn no_answer(within: Duration) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("no response within {within:?}"))
 }
 

@@ -1,6 +1,6 @@
 //! The control port's sockets, and the receivers of connections that are not for gRPC.
 
-use super::Switchboard;
+use super::{Switchboard, TunnelInbox};
 use rustix::net::sockopt::set_ipv6_v6only;
 use std::{
     fmt, io,
@@ -17,6 +17,7 @@ pub struct ControlListener {
     /// Declared first so that it closes first: the next server waits only for the other socket.
     ipv6: Option<TcpListener>,
     bound: TcpListener,
+    tunnel: TunnelInbox,
     pub(super) relay: RelayHandler,
     pub(super) switchboard: Switchboard,
 }
@@ -37,6 +38,7 @@ impl From<TcpListener> for ControlListener {
         ControlListener {
             ipv6,
             bound,
+            tunnel: TunnelInbox::default(),
             relay: RelayHandler::default(),
             switchboard: Switchboard::default(),
         }
@@ -54,7 +56,29 @@ impl ControlListener {
         ControlListener { switchboard, ..self }
     }
 
+    /// Also serves the connections that arrive through the tunnel.
+    pub fn with_tunnel(self, tunnel: TunnelInbox) -> ControlListener {
+        ControlListener { tunnel, ..self }
+    }
+
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        tokio::select! {
+            accepted = self.accept_on_host() => accepted,
+            accepted = self.accept_from_tunnel() => Ok(accepted),
+        }
+    }
+
+    async fn accept_from_tunnel(&self) -> (TcpStream, SocketAddr) {
+        loop {
+            let tcp = self.tunnel.next().await;
+            match tcp.peer_addr() {
+                Ok(addr) => return (tcp, addr),
+                Err(error) => tracing::debug!(%error, "a caller has left before its handshake"),
+            }
+        }
+    }
+
+    async fn accept_on_host(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let Some(ipv6) = &self.ipv6 else { return self.bound.accept().await };
         tokio::select! {
             accepted = self.bound.accept() => accepted,

@@ -1,7 +1,7 @@
 //! Tells the protocols on the control port apart by a connection's first bytes, without consuming
 //! them.
 
-use super::ticket::MAGIC;
+use super::call_backs::MAGIC;
 use rustix::net::{RecvFlags, recv};
 use rustls::server::Acceptor;
 use std::io::{self, ErrorKind};

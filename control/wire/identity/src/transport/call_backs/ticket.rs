@@ -1,6 +1,6 @@
 //! The tickets by which the leader recognises the two connections of a call-back.
 
-use super::CONNECT_TIMEOUT;
+use crate::CONNECT_TIMEOUT;
 use rustix::net::sockopt;
 use std::{io, net::SocketAddr, time::Duration};
 use tokio::{
@@ -10,7 +10,7 @@ use tokio::{
 };
 
 /// Precedes a ticket on a connection. No TLS record starts with its first byte.
-pub(super) const MAGIC: &[u8] = b"shoal-call-back/1\n";
+pub(crate) const MAGIC: &[u8] = b"shoal-call-back/1\n";
 
 const TICKET_BYTES: usize = 16;
 

@@ -1,10 +1,7 @@
 //! The leader's side of call-backs: it joins the caller's connection to the called node's.
 
-use super::{
-    CONNECT_TIMEOUT,
-    ticket::{Ticket, splice},
-};
-use crate::Identity;
+use super::ticket::{Ticket, splice};
+use crate::{CONNECT_TIMEOUT, Identity};
 use parking_lot::Mutex;
 use shoal_model::Role;
 use std::{collections::HashMap, io, sync::Arc};
@@ -53,7 +50,7 @@ impl Switchboard {
     }
 
     /// Passes a connection to the booking that its ticket belongs to.
-    pub(super) async fn admit(&self, mut tcp: TcpStream) -> io::Result<()> {
+    pub(crate) async fn admit(&self, mut tcp: TcpStream) -> io::Result<()> {
         let ticket = Ticket::read(&mut tcp).await?;
         let booking = self.0.lock().awaited.remove(&ticket);
         booking.and_then(|booking| booking.send(tcp).ok()).ok_or_else(|| {
