@@ -49,7 +49,6 @@ mod handshakes;
 mod kernel;
 mod key;
 mod lane;
-mod node_socket;
 mod offload;
 mod packet;
 mod peers;
@@ -63,7 +62,6 @@ pub use handover::{EngineState, HandoverState};
 pub use kernel::KernelEngine;
 pub use key::{PrivateKey, decode_public_key, encode_public_key, load_or_create_key};
 pub use lane::LaneState;
-pub use node_socket::{NodeDatagram, NodeSocket};
 pub use offload::Offload;
 pub use peers::{
     echo::OverlayAddresses,

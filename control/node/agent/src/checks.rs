@@ -7,13 +7,11 @@ mod fallback;
 mod liveness;
 mod messages;
 mod pace;
-mod pages;
 mod peers;
 mod relay;
 mod relay_client;
 mod routes;
 mod sources;
-mod tunnel;
 
 pub(crate) use peers::ResultFetcher;
 pub(crate) use relay::ResultRelay;

@@ -18,7 +18,6 @@ mod host_events;
 mod host_links;
 mod inspection;
 mod nearness;
-mod node_datagrams;
 mod node_local;
 mod node_ports;
 mod overlay_paths;

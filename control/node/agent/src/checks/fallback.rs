@@ -38,7 +38,7 @@ pub(super) struct Fetch {
 pub(super) enum FetchKind {
     /// Follows the node at this address, until it is cancelled.
     Stream(SocketAddr),
-    /// Asks once, through the tunnel.
+    /// Asks once.
     Poll,
 }
 

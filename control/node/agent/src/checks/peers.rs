@@ -8,7 +8,6 @@ use super::{
     liveness::PING_INTERVAL,
     relay_client::RelayClient,
     sources::{Event, RelayId, Sources},
-    tunnel::ResultTunnel,
 };
 use crate::{managers::KnownManager, session::SessionConfig};
 use shoal_common::{boxed, next_tick};
@@ -34,11 +33,10 @@ pub(crate) struct ResultFetcher {
     session: Arc<SessionConfig>,
     own: Option<watch::Receiver<ResultReport>>,
     dialer: Dialer,
-    tunnel: Arc<ResultTunnel>,
 }
 
 impl ResultFetcher {
-    /// Also publishes `own` to the relays, and serves it to the nodes that poll this one.
+    /// Also publishes `own` to the relays.
     pub(crate) fn new(
         plane: &Arc<Plane>,
         session: &SessionConfig,
@@ -47,8 +45,7 @@ impl ResultFetcher {
     ) -> ResultFetcher {
         let session = Arc::new(session.clone());
         let dialer = dialer.clone();
-        let tunnel = Arc::new(ResultTunnel::new(Arc::clone(plane), own.clone()));
-        ResultFetcher { plane: Arc::clone(plane), session, own, dialer, tunnel }
+        ResultFetcher { plane: Arc::clone(plane), session, own, dialer }
     }
 
     pub(crate) async fn run(self) {
@@ -61,10 +58,7 @@ impl ResultFetcher {
             fetches: BTreeMap::new(),
             events,
         };
-        tokio::select! {
-            () = exchange.run(received) => {}
-            never = self.tunnel.run() => match never {},
-        }
+        exchange.run(received).await;
     }
 }
 
@@ -173,9 +167,9 @@ impl Exchange<'_> {
                 let direct = DirectFetch {
                     node: node.clone(),
                     fetch,
+                    needed: self.fetcher.plane.checking_nodes(),
                     session: Arc::clone(&self.fetcher.session),
                     dialer: self.fetcher.dialer.clone(),
-                    tunnel: Arc::clone(&self.fetcher.tunnel),
                     events: self.events.clone(),
                 };
                 RunningFetch { fetch, _task: owned_task(direct.run()) }
