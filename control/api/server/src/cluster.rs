@@ -48,6 +48,9 @@ const OF_ONE_NODE: &[&str] =
 pub trait NodeApis: Send + Sync + 'static {
     /// Connects to the API of a node, which expects HTTP/1.1.
     async fn connect(&self, node: &Node) -> Result<DuplexStream, ControlError>;
+
+    /// The same for a large transfer, which may yield to other traffic.
+    async fn connect_for_bulk(&self, node: &Node) -> Result<DuplexStream, ControlError>;
 }
 
 /// A node's answer in JSON, or why there is none.

@@ -1,5 +1,5 @@
 //! Sends requests to other nodes.
-use super::{Cluster, NodeAnswer};
+use super::{Cluster, NodeAnswer, split};
 use crate::{
     error::{Answer, ApiError},
     pass::pass,
@@ -67,7 +67,12 @@ impl Cluster {
         if node.id == self.ctx.swarm.info().node_id {
             return Ok(pass(self.own.clone(), request).await);
         }
-        let connection = self.nodes.connect(node).await.map_err(|e| failure(node, e))?;
+        let connection = if is_bulk(request.uri().path()) {
+            self.nodes.connect_for_bulk(node).await
+        } else {
+            self.nodes.connect(node).await
+        };
+        let connection = connection.map_err(|e| failure(node, e))?;
         let client = upgrade::on(&mut request);
         *request.extensions_mut() = Extensions::new();
         *request.version_mut() = Version::HTTP_11;
@@ -91,6 +96,12 @@ impl Cluster {
     }
 }
 
+/// Whether a request carries a volume or images, as those of backups and restores do.
+fn is_bulk(path: &str) -> bool {
+    let path = split(path).map_or(path, |(_, bare)| bare);
+    path == "/images/get" || path.starts_with("/shoal/volumes/") && path.ends_with("/archive")
+}
+
 /// Waits for a node at most [`TIME_LIMIT`].
 async fn in_time<T>(
     node: &Node,
@@ -105,4 +116,21 @@ async fn in_time<T>(
 fn failure(node: &Node, reason: impl Display) -> ApiError {
     let text = format!("node {} does not respond: {reason}", node.hostname());
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_archives_of_volumes_and_images_are_bulk() {
+        for path in
+            ["/shoal/volumes/a/archive", "/v1.47/shoal/volumes/a/set/archive", "/images/get"]
+        {
+            assert!(is_bulk(path), "{path}");
+        }
+        for path in ["/shoal/volumes/a/set", "/containers/a/archive", "/exec/a/start"] {
+            assert!(!is_bulk(path), "{path}");
+        }
+    }
 }

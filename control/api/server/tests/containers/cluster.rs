@@ -27,6 +27,10 @@ struct Nodes {
 
 #[boxed]
 impl NodeApis for Nodes {
+    async fn connect_for_bulk(&self, node: &Node) -> Result<DuplexStream, ControlError> {
+        self.connect(node).await
+    }
+
     async fn connect(&self, node: &Node) -> Result<DuplexStream, ControlError> {
         if node.hostname() != "beta" {
             return Err(ControlError::new(ErrorKind::Unavailable, "it is off"));

@@ -1,6 +1,6 @@
 //! Connections to managers and other nodes.
 
-use super::{CONNECT_TIMEOUT, CONNECTION_WINDOW, Destination, STREAM_WINDOW, chain};
+use super::{CONNECT_TIMEOUT, CONNECTION_WINDOW, Destination, STREAM_WINDOW, Traffic, chain};
 use crate::{IdentityError, RootCertificate, RootDigest, tls::unverified_client_config};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, pki_types::ServerName};
@@ -157,7 +157,9 @@ pub async fn connect_for_bulk(
         .initial_stream_window_size(stream)
         .initial_connection_window_size(connection)
         .max_frame_size(BULK_FRAME);
-    Ok(dial(endpoint, CONNECT_TIMEOUT.into(), None, BULK_READ, to.for_bulk(), tls).await?.0)
+    Ok(dial(endpoint, CONNECT_TIMEOUT.into(), None, BULK_READ, to.carrying(Traffic::Bulk), tls)
+        .await?
+        .0)
 }
 
 /// `read_buffer`: bytes that are read from the socket at once. Also returns the round trip.

@@ -92,8 +92,9 @@ impl From<SocketAddr> for Destination {
 }
 
 impl Destination {
-    pub(super) fn for_bulk(self) -> Destination {
-        let node = self.node.map(|node| DialedNode { traffic: Traffic::Bulk, ..node });
+    /// Sets what the connection carries. The default is calls.
+    pub fn carrying(self, traffic: Traffic) -> Destination {
+        let node = self.node.map(|node| DialedNode { traffic, ..node });
         Destination { node, ..self }
     }
 }
