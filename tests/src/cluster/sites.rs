@@ -4,7 +4,7 @@ use super::{Cluster, each};
 use crate::{Host, Segment, address::ROUTER};
 use anyhow::Context as _;
 use serde_json::Value;
-use std::{net::SocketAddr, ops::Deref};
+use std::{fs, net::SocketAddr, ops::Deref};
 
 /// The first three bytes of every home's LAN, and of a carrier's network (RFC 6598).
 pub(super) const HOME: &str = "192.168.1";
@@ -93,6 +93,14 @@ impl Sites {
             Segment::Nodes.v4(last),
             Segment::Nodes.v4(ROUTER)
         ))
+    }
+
+    /// Returns the bytes that a node has received on its uplink.
+    pub fn received_bytes(&self, index: usize) -> anyhow::Result<u64> {
+        let table = fs::read_to_string(format!("/proc/{}/net/dev", self.node(index).holder()))?;
+        let row = table.lines().find_map(|line| line.trim_start().strip_prefix("eth0:"));
+        let bytes = row.context("the node has no eth0")?.split_whitespace().next();
+        Ok(bytes.context("eth0 lacks a counter")?.parse()?)
     }
 
     /// Returns what one node's API reports about its overlay path to another.

@@ -10,7 +10,7 @@ use shoal_tests::{
     Node, RunningTask, Segment, Sites, WEB_IMAGE, address, http_get, in_network_of, patiently,
     wait_for, web_image,
 };
-use std::fs;
+use std::{fs, path::Path, thread::sleep, time::Duration};
 
 const MANUAL: &str = include_str!("../../../docs/examples/home-server/README.md");
 const COPIES: &str = "shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.State}}'";
@@ -108,16 +108,85 @@ fn assert_relay_is_shown(node: &Node) {
 
 #[test]
 fn workers_in_two_homes_with_the_same_address_call_back() {
-    let sites = swarm(&[Public, Nat, Nat]);
+    let sites = Sites::start(&[Public, Nat, RandomNat]).unwrap();
     let manager = sites.node(0);
+    // Without a relay, the tunnel does not connect these two homes.
+    sites.form(1).unwrap();
+    sh(manager, "shoal node update --label-add shoal.relay=false node1");
+    [1, 2].into_iter().for_each(|home| sites.join(home).unwrap());
+    sites.wait_until_ready(3).unwrap();
     let tasks = everywhere(&sites);
     tasks.iter().for_each(|task| exec(&sites, 0, task));
+    let capture = sites.capture_of(manager.holder()).unwrap();
     move_volumes(&sites, &[[1, 2], [2, 0]]);
+    let recording = capture.finish().unwrap();
+    assert!(recording.contains("shoal-call-back") && !recording.contains(PAYLOAD));
     sh_fails(manager, "shoal node promote node2", "because it accepts no connections");
 
     sites.reconnect_router(1, 99).unwrap();
     sh_until(manager, "shoal node inspect -f '{{.Status.Addr}}' node2", "192.0.2.99");
     exec(&sites, 0, &tasks[1]);
+}
+
+/// The homes share no network, and their hosts' firewalls admit no TCP connection.
+#[test]
+fn two_homes_exchange_volumes_directly_and_keep_a_lease_without_the_manager() {
+    const VOLUME_BYTES: u64 = 32 << 20;
+    const FIREWALL: &str = "nft 'table inet closed { chain in { type filter hook input priority 0; \
+        iif != lo tcp flags syn / syn,ack drop; }; }'";
+    let sites = swarm(&[Public, Nat, Nat]);
+    let manager = sites.node(0);
+    for home in [1, 2] {
+        sh(sites.node(home), FIREWALL);
+    }
+    let fill = format!("head -c {VOLUME_BYTES} /dev/urandom >volumes/large/_data/file");
+    sh(sites.node(1), &format!("shoal volume create large; {fill}"));
+    let digest = |home| sh(sites.node(home), "sha256sum volumes/large/_data/file");
+    let original = digest(1);
+    sh_until(manager, COPIES, "large node2");
+    let before = sites.received_bytes(0).unwrap();
+    sh(manager, "shoal volume move large node3");
+    let through_manager = sites.received_bytes(0).unwrap() - before;
+    assert!(through_manager < VOLUME_BYTES / 10, "{through_manager} bytes");
+    assert_eq!(digest(2), original);
+
+    let capture = sites.capture_of(sites.node(2).holder()).unwrap();
+    move_volumes(&sites, &[[2, 1]]);
+    let recording = capture.finish().unwrap();
+    let count = |filter: String| recording.packets(&filter).unwrap().len();
+    for direction in ["src", "dst"] {
+        let with_data = format!("net 10.0.0.0/8 and tcp {direction} port 2377 and greater 200");
+        assert_ne!(
+            count(format!("{with_data} and ip[1] & 0xfc == 4")),
+            0,
+            "the transfer is marked"
+        );
+        assert_ne!(
+            count(format!("{with_data} and ip[1] & 0xfc == 0")),
+            0,
+            "the leader's orders are not"
+        );
+    }
+
+    sites.load_image(&web_image().unwrap()).unwrap();
+    let create = format!(
+        "shoal service create -d --name db -l shoal.standby=1s -l shoal.standby.takeover=1m \
+         --constraint node.role==worker --mount src=rows,dst=/rows {WEB_IMAGE}"
+    );
+    sh(manager, &create);
+    let task = sites.wait_for_tasks("db", 1, patiently()).unwrap().remove(0);
+    let writer = sites.node(task.node);
+    let standby = sites.node(3 - task.node);
+    assert!(manager.next_round().unwrap().leased);
+
+    // Each restart ends the pair's connections, and no leader helps with the next ones.
+    manager.kill_daemon().unwrap();
+    standby.restart_daemon().unwrap();
+    sh(writer, &format!("echo {PAYLOAD} >volumes/rows/_data/late"));
+    sh_until(standby, "find . -name late -type f -exec cat {} +", PAYLOAD);
+    writer.kill_daemon().unwrap();
+    sleep(Duration::from_secs(34));
+    assert!(Path::new(&format!("/proc/{}/root/rows", task.pid)).exists(), "the lease has expired");
 }
 
 #[test]
@@ -145,7 +214,9 @@ fn each_pair_of_sites_passes_requests_and_a_volume_that_no_relay_can_read() {
     relayed.iter().for_each(both_ways);
     move_volumes(&sites, &relayed);
     let recording = capture.finish().unwrap();
-    assert!(recording.contains("shoal-call-back") && !recording.contains(PAYLOAD));
+    // The moves' TLS handshakes make datagrams of this length.
+    assert!(!recording.packets("udp and greater 600").unwrap().is_empty());
+    assert!(!recording.contains(PAYLOAD));
 
     // The first router keeps its address.
     sites.reconnect_router(1, 12).unwrap();
@@ -168,7 +239,7 @@ fn hosts_with_only_ipv6_form_a_cluster() {
 }
 
 #[test]
-fn workers_with_one_address_family_follow_a_new_leader_and_call_any_manager_back() {
+fn workers_with_one_address_family_follow_a_new_leader_and_take_calls_from_any_manager() {
     let sites = swarm(&[Public, Public, Ipv6Only, Nat]);
     let tasks = everywhere(&sites);
     sh_fails(sites.node(0), "shoal node promote node3", "another address family");
