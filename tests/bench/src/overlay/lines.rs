@@ -4,6 +4,7 @@
 mod cubic;
 mod home;
 mod stream;
+mod two_homes;
 mod visitors;
 
 use crate::report::{Aim, Measured, Row, median};
@@ -85,6 +86,7 @@ struct Plan<'a> {
 }
 
 pub(super) fn rows(runs: usize, quick: bool) -> anyhow::Result<Vec<Row>> {
+    let between_homes = two_homes::row(MODEM, runs, quick)?;
     let _allowed = cubic::Allowed::new()?;
     let cluster = Cluster::builder().nodes(2).clients(1).without_daemons().start()?;
     let home = Home::start(&cluster)?;
@@ -105,6 +107,7 @@ pub(super) fn rows(runs: usize, quick: bool) -> anyhow::Result<Vec<Row>> {
     home.block_udp()?;
     let results = plan.measure("20 Mbit/s, 30 ms, no UDP", MODEM, &[Transfer::Download])?;
     rows.push(results.delay(Transfer::Download, "median", |of| of.median, WITHOUT_UDP_AIM)?);
+    rows.push(between_homes);
     Ok(rows)
 }
 
