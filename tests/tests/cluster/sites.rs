@@ -7,8 +7,8 @@ use crate::{
 use anyhow::ensure;
 use shoal_tests::{
     Access::{self, Beside, DoubleNat, Ipv6Only, Nat, NoUdp, Public, RandomNat},
-    Node, RunningTask, Segment, Sites, WEB_IMAGE, address, http_get, in_network_of, patiently,
-    wait_for, web_image,
+    Node, RunningTask, Segment, Sites, WEB_IMAGE, address, earlier_program, http_get,
+    in_network_of, patiently, wait_for, web_image,
 };
 use std::{fs, path::Path, thread::sleep, time::Duration};
 
@@ -187,6 +187,25 @@ fn two_homes_exchange_volumes_directly_and_keep_a_lease_without_the_manager() {
     writer.kill_daemon().unwrap();
     sleep(Duration::from_secs(34));
     assert!(Path::new(&format!("/proc/{}/root/rows", task.pid)).exists(), "the lease has expired");
+}
+
+#[test]
+fn homes_of_two_versions_call_each_other_under_a_leader_of_either() {
+    let Some(earlier) = earlier_program("calls across NAT during an upgrade") else { return };
+    let sites = Sites::start(&[Public, Nat, Nat, Nat]).unwrap();
+    for index in [0, 1] {
+        sites.node(index).stop_daemon().unwrap();
+        sites.node(index).start_daemon_of(&earlier).unwrap();
+    }
+    sites.form(4).unwrap();
+    let tasks = everywhere(&sites);
+    tasks.iter().for_each(|task| exec(&sites, 0, task));
+    move_volumes(&sites, &[[1, 2], [3, 1], [2, 3]]);
+
+    sites.node(0).stop_daemon().unwrap();
+    sites.node(0).start_daemon().unwrap();
+    tasks.iter().for_each(|task| exec(&sites, 0, task));
+    move_volumes(&sites, &[[2, 1], [1, 3], [3, 2]]);
 }
 
 #[test]
