@@ -34,5 +34,5 @@ pub use process::{NetArguments, NetError, run};
 pub use protocol::{NetEndpoint, NetPeer, NetStatus, NetTable, PeerPaths, PeerReport};
 pub use resolvers::host_resolvers;
 pub use shoal_dns::{DomainResolver, LOOKUP_BOUNDS, LookupCounts, ServiceLookups};
-pub use shoal_overlay::{DropReason, Offload};
+pub use shoal_overlay::{DropReason, Offload, PathKind};
 pub use status_update::StatusUpdate;

@@ -190,6 +190,36 @@ fn two_homes_exchange_volumes_directly_and_keep_a_lease_without_the_manager() {
 }
 
 #[test]
+fn a_transfer_between_reachable_nodes_takes_the_tunnel_only_over_a_distance() {
+    let sites = swarm(&[Public, Public]);
+    everywhere(&sites);
+    wait_for_path(&sites, [0, 1], "direct");
+    let mut moves = 0;
+    let mut marked_packets = || {
+        moves += 1;
+        let volume = format!("data{moves}");
+        sh(sites.node(1), &format!("shoal volume create {volume}"));
+        sh_until(sites.node(0), COPIES, &format!("{volume} node2"));
+        let capture = sites.capture_of(sites.node(1).holder()).unwrap();
+        sh(sites.node(0), &format!("shoal volume move {volume} node1"));
+        let marked = "tcp src port 2377 and ip[1] & 0xfc == 4 and greater 200";
+        capture.finish().unwrap().packets(marked).unwrap().len()
+    };
+    // A busy machine can make one handshake look distant, or delay the tunnel's.
+    wait_for("a move outside the tunnel", patiently(), || {
+        ensure!(marked_packets() == 0, "it took the tunnel");
+        Ok(())
+    })
+    .unwrap();
+    let _distance = sites.far(1, Duration::from_millis(40)).unwrap();
+    wait_for("a move through the tunnel", patiently(), || {
+        ensure!(marked_packets() > 0, "it took the direct connection");
+        Ok(())
+    })
+    .unwrap();
+}
+
+#[test]
 fn homes_of_two_versions_call_each_other_under_a_leader_of_either() {
     let Some(earlier) = earlier_program("calls across NAT during an upgrade") else { return };
     let sites = Sites::start(&[Public, Nat, Nat, Nat]).unwrap();

@@ -12,6 +12,10 @@ impl Tunnel for PlaneTunnel {
     async fn connect(&self, node_id: &str, traffic: Traffic) -> io::Result<TcpStream> {
         self.0.connect_to_peer(node_id, traffic.dscp()).await
     }
+
+    fn has_direct_internet_path(&self, node_id: &str) -> bool {
+        self.0.has_direct_internet_path(node_id)
+    }
 }
 
 /// The dialer has the tunnel until `tasks` end.

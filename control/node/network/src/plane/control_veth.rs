@@ -14,6 +14,7 @@ use ipnetwork::Ipv4Network;
 use shoal_common::{Backoff, boxed};
 use shoal_lb::{CONTROL_PORT, ProgramGroup};
 use shoal_links::{Attachment, NetNs, Reach, VethSpec, sysctl};
+use shoal_net::PathKind;
 use std::{
     convert::Infallible,
     future::pending,
@@ -67,6 +68,14 @@ impl Plane {
         // The two lowest bits of the field are ECN's (RFC 3168).
         socket2::SockRef::from(&socket).set_tos_v4(u32::from(dscp) << 2)?;
         socket.connect(SocketAddr::from((peer, CONTROL_PORT))).await
+    }
+
+    /// Whether the tunnel reaches a node at a public address, and without a relay.
+    pub fn has_direct_internet_path(&self, node: &str) -> bool {
+        let key = self.desired.lock().table.peers.get(node).map(|peer| peer.public_key.clone());
+        let status = self.status.lock();
+        let peer = status.peers.iter().find(|peer| Some(&peer.public_key) == key.as_ref());
+        peer.is_some_and(|peer| peer.path == PathKind::Direct.name() && !peer.unresponsive)
     }
 
     /// Passes on the connections that other nodes open through the tunnel. Never returns.

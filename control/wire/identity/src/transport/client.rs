@@ -223,6 +223,10 @@ async fn open(
         let tcp =
             timeout(reach, TcpStream::connect(to.addr)).await.map_err(|_| no_answer(reach))??;
         is_accepted.store(true, Ordering::Relaxed);
+        let tcp = match &to.node {
+            Some(node) => node.prefer_tunnel(tcp).await,
+            None => tcp,
+        };
         // After a slow TCP handshake, TLS needs time too.
         let limit = limit.max(began.elapsed() * 2);
         secure(connector, tcp, to.addr, began, limit, read_buffer).await

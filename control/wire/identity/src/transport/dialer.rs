@@ -2,10 +2,12 @@
 //!
 //! Each way gets a head start, so nodes that reach each other use neither the overlay nor the leader.
 //! After it the next attempt runs as well, and the first TLS handshake with the right node wins.
+//!
+//! A transfer over the internet prefers the tunnel, because only there can it yield to other traffic.
 
 use super::{CallBackBroker, Traffic, Tunnel, TunnelInbox, call_backs, chain};
 use parking_lot::Mutex;
-use shoal_common::{Boxed, boxed};
+use shoal_common::{Boxed, boxed, congestion::DISTANT};
 use std::{
     collections::BTreeSet,
     io,
@@ -34,6 +36,9 @@ const HANDSHAKE_HEAD_START: Duration = Duration::from_secs(2);
 
 /// Timeout for TCP's handshake through the tunnel. It covers the SYNs that are sent after 1 and 3 s.
 const TUNNEL_TIMEOUT: Duration = Duration::from_millis(3_500);
+
+/// Timeout for the same if a direct connection exists already. It ends within that one's head start.
+const OPTIONAL_TUNNEL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Nodes that are remembered as unreachable. One that is forgotten costs another head start.
 const MAX_REMEMBERED: usize = 4_096;
@@ -121,7 +126,7 @@ impl DialedNode {
         is_accepted: &AtomicBool,
         secure: impl Fn(Way<'a>) -> Attempt<'a, T>,
     ) -> io::Result<T> {
-        let tunnel = self.dialer.state.lock().tunnel.as_ref().and_then(Weak::upgrade);
+        let tunnel = self.tunnel();
         let broker = self.dialer.state.lock().broker.as_ref().and_then(Weak::upgrade);
         if tunnel.is_none() && broker.is_none() {
             return direct.await;
@@ -137,6 +142,36 @@ impl DialedNode {
             call_backs::connect(&*broker, &self.id).await
         }));
         self.race(direct, is_accepted, through_tunnel, call_back).await
+    }
+
+    /// Replaces a transfer's direct connection by one through the tunnel, if the node is distant.
+    pub(super) async fn prefer_tunnel(&self, direct: TcpStream) -> TcpStream {
+        let is_distant = || shoal_common::round_trip(&direct).is_ok_and(|time| time >= DISTANT);
+        if self.traffic != Traffic::Bulk || !is_distant() {
+            return direct;
+        }
+        let Some(tunnel) = self.tunnel().filter(|tunnel| tunnel.has_direct_internet_path(&self.id))
+        else {
+            tracing::debug!(
+                node = self.id,
+                "a transfer stays outside the tunnel, which has no direct path"
+            );
+            return direct;
+        };
+        match timeout(OPTIONAL_TUNNEL_TIMEOUT, tunnel.connect(&self.id, self.traffic)).await {
+            Ok(Ok(through_tunnel)) => {
+                tracing::debug!(node = self.id, "a transfer to a distant node takes the tunnel");
+                through_tunnel
+            }
+            failure => {
+                tracing::debug!(node = self.id, ?failure, "a transfer stays outside the tunnel");
+                direct
+            }
+        }
+    }
+
+    fn tunnel(&self) -> Option<Arc<dyn Tunnel>> {
+        self.dialer.state.lock().tunnel.as_ref()?.upgrade()
     }
 
     async fn race<T>(

@@ -34,6 +34,9 @@ impl Traffic {
 pub trait Tunnel: Send + Sync {
     /// Connects to the control port of the node with this id. The caller limits the time.
     async fn connect(&self, node_id: &str, traffic: Traffic) -> io::Result<TcpStream>;
+
+    /// Whether the path to the node leaves the site, and needs no relay.
+    fn has_direct_internet_path(&self, node_id: &str) -> bool;
 }
 
 /// Passes the tunnel's connections to whichever server has the control port. Clones share them.
