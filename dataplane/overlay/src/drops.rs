@@ -35,6 +35,8 @@ reasons! {
     NoEndpoint = "no_endpoint",
     /// To the network: too many packets were waiting for the handshake, or for the first worker.
     QueueFull = "queue_full",
+    /// To the network: its flow sends more than its share of a shaped path.
+    LineFull = "line_full",
     /// To the network: the packet waited for a handshake that the peer never answered.
     NoAnswer = "no_answer",
     /// To the network: the kernel refused the datagram (no route, full buffer, …).

@@ -32,6 +32,8 @@
 //! If a peer does not respond at its endpoint, the first worker [searches](worker::paths) for another
 //! path: through NAT, through a relay, or over [TLS](Streams).
 //!
+//! While a distant path is full, the first worker [shapes](worker::shaping) it.
+//!
 //! The caller sets the device's addresses, MTU, routes and link state. It should not lower the
 //! device's own `gso_max_size`. The kernel would then segment larger GSO packets in software when
 //! BPF programs redirect them into the device. Lower it on the devices where these packets
@@ -70,6 +72,7 @@ pub use peers::{
     validation::{MAX_ALLOWED_IPS, MAX_PEERS},
 };
 pub use shoal_paths::{Obstacle, PathKind, PathOptions, PathStatus};
+pub use shoal_shaper::Load;
 pub use shoal_wireguard::{Cipher, EARLIER_LAG, has_aes_instructions};
 
 /// Bytes to which `gso_max_size` (and `gso_ipv4_max_size`) of the containers' own devices may be

@@ -31,6 +31,7 @@ use schedule::Schedule;
 use session::{Consumed, HEADER, LocalNode, PeerSession, Received, endpoint::PathEvent};
 use shoal_maps::peer_of_index;
 use shoal_paths::{Budget, Member};
+use shoal_shaper::Reply;
 use shoal_wireguard::{Admission, Cipher, HandshakeLimiter, Initiation, Message};
 use std::{
     collections::{HashMap, HashSet},
@@ -71,10 +72,17 @@ pub(crate) struct PeerUpdate {
 
 /// The worker that sends a packet.
 pub(crate) enum SendVia<'a> {
-    /// This worker, in this session.
-    Session(&'a mut PeerSession),
+    /// This worker, in this session with the peer of this number.
+    Session(u32, &'a mut PeerSession),
     /// The first worker, which serves every peer.
     FirstWorker,
+}
+
+/// A reply to one of the shaper's probes.
+pub(crate) struct LoadReply {
+    pub(crate) peer: u32,
+    pub(crate) reply: Reply,
+    pub(crate) at: Instant,
 }
 
 pub(crate) struct PeerTable {
@@ -102,6 +110,8 @@ pub(crate) struct PeerTable {
     announced: Vec<(u32, Vec<[u8; 32]>)>,
     /// Only the first worker has any.
     path_events: Vec<PathEvent>,
+    /// The worker takes them after each pass.
+    load_replies: Vec<LoadReply>,
     has_few_peers: bool,
     schedule: Schedule,
     survey: Survey,
@@ -144,6 +154,7 @@ impl PeerTable {
             is_behind_nat: false,
             announced: Vec::new(),
             path_events: Vec::new(),
+            load_replies: Vec::new(),
             has_few_peers: true,
             schedule: Schedule::default(),
             survey: Survey::new(u16::from_le_bytes([key[0], key[1]])),
@@ -307,6 +318,18 @@ impl PeerTable {
         std::mem::take(&mut self.path_events)
     }
 
+    pub(crate) fn has_load_replies(&self) -> bool {
+        !self.load_replies.is_empty()
+    }
+
+    pub(crate) fn take_load_replies(&mut self) -> Vec<LoadReply> {
+        std::mem::take(&mut self.load_replies)
+    }
+
+    pub(crate) fn contains(&self, peer: u32) -> bool {
+        self.sessions.contains_key(&peer)
+    }
+
     /// Wakes the session, since the caller may change it.
     pub(crate) fn session_of(&mut self, peer: u32) -> Option<&mut PeerSession> {
         let session = self.sessions.get_mut(&peer)?;
@@ -364,13 +387,14 @@ impl PeerTable {
         match session {
             // The peer's first worker receives everything that takes a detour.
             Some(session) if !self.is_first && session.has_detour() => Ok(SendVia::FirstWorker),
+            Some(session) if !self.is_first && session.is_shaped() => Ok(SendVia::FirstWorker),
             // No handshake may begin: the peer would prefer its session to the other engine's.
             Some(session) if self.hands_over && !session.is_up(now) => match self.is_first {
                 true => Err(DropReason::NoAnswer),
                 false => Ok(SendVia::FirstWorker),
             },
             Some(session) if self.is_first || session.is_ready(now) => {
-                Ok(SendVia::Session(session))
+                Ok(SendVia::Session(peer, session))
             }
             None if self.is_first => Err(DropReason::NoPeer),
             Some(session) => {
@@ -467,6 +491,10 @@ impl PeerTable {
                         Ok(Some((len, checksums)))
                     }
                     Consumed::Yes => Ok(None),
+                    Consumed::LoadReply(reply) => {
+                        self.load_replies.push(LoadReply { peer, reply, at: Instant::now() });
+                        Ok(None)
+                    }
                     Consumed::WorkerKeys(keys) => {
                         self.announced.push((peer, keys));
                         Ok(None)

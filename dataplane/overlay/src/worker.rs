@@ -8,6 +8,7 @@ pub(crate) mod channel;
 mod data_path;
 pub(crate) mod paths;
 mod polling;
+pub(crate) mod shaping;
 pub(crate) mod steering;
 mod timer;
 pub(crate) mod tun;
@@ -229,7 +230,9 @@ impl Worker {
             } else {
                 Moved::None
             };
-            if sent != Moved::None && self.next_liveness_check.is_none() {
+            let DataPath { shaping, out, .. } = &mut self.data_path;
+            let has_sent = shaping.advance(&mut self.context, out) || sent != Moved::None;
+            if has_sent && self.next_liveness_check.is_none() {
                 self.next_liveness_check = Some(now + CHECK_INTERVAL);
             }
             if read || received != Moved::None || self.next_liveness_check.is_some() {
@@ -263,6 +266,7 @@ impl Worker {
                         *next_tick = now + TICK;
                     }
                     context.peers.apply(update);
+                    data_path.shaping.forget_removed(&context.peers);
                 }
                 WorkerMessage::SetRoutes(routes) => context.peers.set_routes(routes),
                 WorkerMessage::SetMtu(mtu) => {
@@ -287,6 +291,9 @@ impl Worker {
                 WorkerMessage::Packet(mut packet) => {
                     data_path.send_packet(context, &mut packet, now);
                     next_liveness_check.get_or_insert(now + CHECK_INTERVAL);
+                }
+                WorkerMessage::Loaded(peer) => {
+                    data_path.shaping.probe(peer, context, &mut data_path.out);
                 }
                 WorkerMessage::OfLane(peer, packet) => {
                     context.peers.send_for_lane(peer, &packet, &mut data_path.out, now);
@@ -316,6 +323,7 @@ impl Worker {
                     context.peers.probe_paths(peers, &mut data_path.out, now);
                 }
                 WorkerMessage::HandOver(relay) => {
+                    data_path.shaping.release_all();
                     let WorkerContext { peers, socket, drops, relay_state, .. } = context;
                     let is_reading = relay_state.is_reading;
                     *relay_state = RelayState { is_reading, hands_over: true, relay: Some(relay) };
@@ -504,7 +512,8 @@ impl Worker {
             Some(paths) if self.context.relay_state.is_reading => paths.poll_timeout(),
             _ => None,
         };
-        let next = self.next_liveness_check.into_iter().chain(search).fold(tick, Instant::min);
+        let timers = [self.next_liveness_check, search, self.data_path.shaping.poll_timeout(*now)];
+        let next = timers.into_iter().flatten().fold(tick, Instant::min);
         if let Err(error) = self.timer.set(next, *now) {
             tracing::error!(
                 %error,

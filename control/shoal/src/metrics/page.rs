@@ -212,7 +212,7 @@ const LB_REASONS: [(&str, &str); 21] = [
 ];
 
 /// Why the tunnel drops packets.
-const OVERLAY_REASONS: [(&str, &str); 17] = [
+const OVERLAY_REASONS: [(&str, &str); 18] = [
     (
         "device_refused",
         "The kernel rejected a decrypted packet: the device `shoal0` is down or full.",
@@ -222,6 +222,7 @@ const OVERLAY_REASONS: [(&str, &str); 17] = [
         "With `--overlay-engine kernel`: received packets that the kernel dropped.",
     ),
     ("kernel_sent", "With `--overlay-engine kernel`: packets to send that the kernel dropped."),
+    ("line_full", "A flow sent more than its share of a full line. TCP then slows down."),
     ("malformed", "No valid IP packet or WireGuard message. Something else sends to the port."),
     (
         "no_answer",

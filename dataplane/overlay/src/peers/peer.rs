@@ -9,11 +9,15 @@ use crate::{
 use ipnetwork::IpNetwork;
 use parking_lot::Mutex;
 use shoal_paths::{Budget, PathOptions, PathStatus};
+use shoal_shaper::Load;
 use shoal_wireguard::{Cipher, REJECT_AFTER_TIME};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -79,6 +83,8 @@ pub struct PeerStatus {
     /// The last measurement of the path to it, and the time since that started; only with
     /// [`Peer::overlay_addresses`].
     pub path: Option<(PathReport, Duration)>,
+    /// The rate and the delay under load. None unless the peer is distant and has had traffic.
+    pub load: Option<Load>,
 }
 
 /// The state of the engine.
@@ -131,6 +137,20 @@ pub(crate) struct PeerRecord {
     latest: Mutex<Latest>,
     /// Written by the lane's thread, and only in the first worker's record.
     lane: Mutex<Lane>,
+    /// The shaper writes these three, and only in the first worker's record.
+    is_shaped: AtomicBool,
+    /// Nanoseconds; zero unless the peer is distant.
+    probe_interval: AtomicU64,
+    load: Mutex<Option<Load>>,
+    /// In the first worker's record: those of the other workers.
+    others: Mutex<Vec<Arc<PeerRecord>>>,
+}
+
+/// Bytes of all workers' datagrams to and from a peer, with their IP and UDP headers.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct LineBytes {
+    pub(crate) sent: u64,
+    pub(crate) received: u64,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -283,6 +303,45 @@ impl PeerRecord {
         *received = (received.0 + packets, received.1 + bytes);
     }
 
+    pub(crate) fn set_shaped(&self, is_shaped: bool) {
+        self.is_shaped.store(is_shaped, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_shaped(&self) -> bool {
+        self.is_shaped.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_probe_interval(&self, interval: Option<Duration>) {
+        let nanos = interval.map_or(0, |interval| interval.as_nanos() as u64);
+        self.probe_interval.store(nanos, Ordering::Relaxed);
+    }
+
+    pub(crate) fn probe_interval(&self) -> Option<Duration> {
+        let nanos = self.probe_interval.load(Ordering::Relaxed);
+        (nanos > 0).then(|| Duration::from_nanos(nanos))
+    }
+
+    pub(crate) fn set_load(&self, load: Option<Load>) {
+        *self.load.lock() = load;
+    }
+
+    pub(crate) fn set_others(&self, others: &[Arc<PeerRecord>]) {
+        *self.others.lock() = others.to_vec();
+    }
+
+    /// The lane's datagrams are left out, because they are counted too late for a rate.
+    pub(crate) fn bytes_on_line(&self) -> LineBytes {
+        const HEADERS: u64 = (shoal_shaper::OVERHEAD - shoal_wireguard::OVERHEAD) as u64;
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let mut total = LineBytes::default();
+        let others = self.others.lock();
+        for record in others.iter().map(Arc::as_ref).chain([self]) {
+            total.sent += read(&record.tx_bytes) + read(&record.tx_packets) * HEADERS;
+            total.received += read(&record.rx_bytes) + read(&record.rx_packets) * HEADERS;
+        }
+        total
+    }
+
     /// Adds the counters of this worker to those of others.
     pub(crate) fn add_to(&self, status: &mut PeerStatus) {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -314,6 +373,7 @@ impl PeerRecord {
             unanswered: self.unanswered.load(Ordering::Relaxed),
             pending: self.pending.load(Ordering::Relaxed),
             path: latest.path.map(|(path, then)| (path, now.saturating_duration_since(then))),
+            load: *self.load.lock(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Packets that measure the path to a peer. Each is an ICMP echo between the nodes' overlay
 //! addresses, like those of [`crate::peers::echo`]. Its length is the one to be tested. An engine
-//! replies with a short packet that holds its clock and the request's source address. The kernel of
-//! a node with another implementation of WireGuard sends the whole packet back.
+//! replies with a short packet that holds its clock, the request's source address and a count of
+//! bytes. The kernel of a node with another implementation of WireGuard sends the whole packet back.
 
 use crate::peers::echo::{HEADERS, OverlayAddresses, REPLY, REQUEST, echo, from_peer};
 use std::{
@@ -30,6 +30,8 @@ pub(crate) struct ReplyData {
     pub(crate) clock: Option<Duration>,
     /// The source address of the request, as the peer saw it.
     pub(crate) seen_address: Option<IpAddr>,
+    /// Bytes that the peer has received from this node, with the tunnel's headers.
+    pub(crate) received: Option<u64>,
 }
 
 /// A request of `length` bytes, at least [`MIN_LENGTH`].
@@ -44,6 +46,7 @@ pub(crate) fn reply(
     number: u32,
     clock: SystemTime,
     from: IpAddr,
+    received: u64,
     addresses: OverlayAddresses,
 ) -> Vec<u8> {
     let clock = clock.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
@@ -51,7 +54,9 @@ pub(crate) fn reply(
         IpAddr::V4(v4) => v4.to_ipv6_mapped(),
         IpAddr::V6(v6) => v6,
     };
-    let data = [&MAGIC[..], &number.to_be_bytes(), &clock.to_be_bytes(), &from.octets()].concat();
+    let mut data = [&MAGIC[..], &number.to_be_bytes(), &clock.to_be_bytes()].concat();
+    data.extend(from.octets());
+    data.extend(received.to_be_bytes());
     echo(addresses.own, addresses.peer, REPLY, &data)
 }
 
@@ -64,11 +69,14 @@ pub(crate) fn parse(packet: &[u8], addresses: OverlayAddresses) -> Option<Probe>
     if kind == REQUEST {
         return Some(Probe::Request(number));
     }
-    // A kernel sends back the request's zeros. Replies of older engines end before the address.
+    // A kernel sends back the request's zeros. Replies of older engines end before the address, or
+    // before the count.
     let seen = rest.first_chunk::<16>().map(|from| Ipv6Addr::from(*from).to_canonical());
     let seen_address = seen.filter(|from| !from.is_unspecified());
     let clock = (clock > 0).then(|| Duration::from_micros(clock));
-    Some(Probe::Reply(number, ReplyData { clock, seen_address }))
+    let count = rest.get(size_of::<Ipv6Addr>()..).and_then(<[u8]>::first_chunk);
+    let received = count.map(|count| u64::from_be_bytes(*count)).filter(|count| *count > 0);
+    Some(Probe::Reply(number, ReplyData { clock, seen_address, received }))
 }
 
 #[cfg(test)]
@@ -91,10 +99,13 @@ mod tests {
         }
         let clock = Duration::from_secs(1_800_000_000);
         for from in ["192.0.2.1", "2001:db8::1"].map(|text| text.parse().unwrap()) {
-            let packet = reply(7, UNIX_EPOCH + clock, from, PEER);
-            let data = ReplyData { clock: Some(clock), seen_address: Some(from) };
+            let packet = reply(7, UNIX_EPOCH + clock, from, 9, PEER);
+            let data =
+                ReplyData { clock: Some(clock), seen_address: Some(from), received: Some(9) };
             assert_eq!(parse(&packet, OWN), Some(Probe::Reply(7, data)));
-            let older = ReplyData { clock: Some(clock), seen_address: None };
+            let uncounted = ReplyData { received: None, ..data };
+            assert_eq!(parse(&packet[..MIN_LENGTH + 16], OWN), Some(Probe::Reply(7, uncounted)));
+            let older = ReplyData { seen_address: None, ..uncounted };
             assert_eq!(parse(&packet[..MIN_LENGTH], OWN), Some(Probe::Reply(7, older)));
         }
     }

@@ -4,6 +4,7 @@ mod demand;
 pub(crate) mod endpoint;
 mod handshake;
 mod measuring;
+pub(crate) mod shaping;
 mod timers;
 mod waiver;
 
@@ -30,6 +31,7 @@ use crate::{
     worker::batch::Batch,
 };
 use shoal_paths::{Budget, Priority};
+use shoal_shaper::{Cadence, Reply};
 use shoal_wireguard::{Cipher, OVERHEAD, Refused, Sending, Tunnel};
 use std::{
     net::{IpAddr, SocketAddr},
@@ -65,6 +67,8 @@ pub(crate) enum Consumed {
     Yes,
     /// Yes: it announced the public keys of the peer's workers beyond the first.
     WorkerKeys(Vec<[u8; 32]>),
+    /// Yes: it answered one of the shaper's probes.
+    LoadReply(Reply),
 }
 
 /// The content of an authentic data message.
@@ -121,6 +125,7 @@ pub(crate) struct PeerSession {
     carried_packets: bool,
     /// Set only at the first worker. Used only if the overlay addresses are known.
     path: Option<PathProber>,
+    cadence: Cadence,
     nat: Nat,
     path_state: endpoint::PathState,
     /// Whether a [waiver] was sent since the last tick.
@@ -161,6 +166,7 @@ impl PeerSession {
             has_announced: false,
             carried_packets: false,
             path: None,
+            cadence: Cadence::default(),
             nat: Nat::default(),
             path_state: endpoint::PathState::default(),
             waived_since_tick: false,
@@ -215,7 +221,7 @@ impl PeerSession {
 
     /// The path MTU inside the tunnel, if it is known.
     pub(crate) fn path_mtu(&self) -> Option<usize> {
-        self.first_worker.as_ref().unwrap_or(&self.record).path_mtu()
+        self.record().path_mtu()
     }
 
     /// Call it before a packet is sent. A peer that has restarted renews only the first worker's
@@ -450,11 +456,16 @@ impl PeerSession {
         }
         match (probe::parse(packet, addresses), self.endpoint) {
             (Some(Probe::Request(number)), Some(from)) => {
-                let reply = probe::reply(number, SystemTime::now(), from.ip(), addresses);
+                let received = self.record().bytes_on_line().received;
+                let reply = probe::reply(number, SystemTime::now(), from.ip(), received, addresses);
                 self.send_own_packet(&reply, out, drops, now);
                 return Consumed::Yes;
             }
             (Some(Probe::Reply(number, data)), Some(from)) => {
+                if let Some(number) = shaping::load_probe_number(number) {
+                    let reply = Reply { number, clock: data.clock, received: data.received };
+                    return Consumed::LoadReply(reply);
+                }
                 // The clock is read again, because `now` was read before the earlier packets of
                 // this batch were handled.
                 let now = Instant::now().max(now);

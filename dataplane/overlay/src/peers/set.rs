@@ -46,8 +46,10 @@ pub(crate) enum WorkerMessage {
     /// A datagram for the receiver that arrived at another thread.
     Datagram(OuterHeader, Vec<u8>),
     /// A packet from the kernel with its virtio header. Another worker has no session with the
-    /// peer. For the first worker.
+    /// peer, or the path is shaped. For the first worker.
     Packet(Vec<u8>),
+    /// Another worker's traffic to a peer is worth one of the shaper's probes.
+    Loaded(u32),
     /// A packet of the lane's thread to a peer. For the first worker.
     OfLane(u32, Vec<u8>),
     /// Another worker waits for a response of a peer.
@@ -78,6 +80,7 @@ impl Message for WorkerMessage {
             self,
             WorkerMessage::Datagram(..)
                 | WorkerMessage::Packet(_)
+                | WorkerMessage::Loaded(_)
                 | WorkerMessage::Paths(PathMessage::StreamRead(_))
         )
     }
@@ -365,6 +368,7 @@ impl PeerSet {
             // Fails only if the worker, and so the engine, has ended.
             let _ = worker.sender.send(WorkerMessage::SetAvailable(number, is_available));
         }
+        records[0].set_others(&records[1..]);
         let keys = worker_keys.iter().zip(1..self.workers.len());
         self.worker_keys.extend(keys.map(|(key, worker)| (*key, (number, worker))));
         if let Some(peer) = self.peers.get_mut(&key) {

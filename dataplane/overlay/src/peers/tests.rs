@@ -94,7 +94,7 @@ impl Node {
     fn send(&mut self, packet: &[u8]) {
         let now = Instant::now();
         match self.peers.route(packet, &mut self.out, now) {
-            Ok(SendVia::Session(session)) => {
+            Ok(SendVia::Session(_, session)) => {
                 session.send_packet(packet, MTU, &mut self.out, &self.drops, now)
             }
             Ok(SendVia::FirstWorker) => panic!("it is the first one"),

@@ -2,7 +2,7 @@
 
 mod indirect;
 
-use super::{INITIATION, WorkerContext, batch::Batch, paths::Arrival, worker_of};
+use super::{INITIATION, WorkerContext, batch::Batch, paths::Arrival, shaping::Shaping, worker_of};
 use crate::{
     address::OuterHeader,
     detours::Detours,
@@ -40,6 +40,7 @@ pub(crate) struct DataPath {
     pub(crate) out: Batch,
     /// Datagrams that must be sent with DF set.
     pub(crate) unfragmented: Batch,
+    pub(crate) shaping: Shaping,
     /// Positions of the packets for the kernel in the receive buffer.
     packets: Vec<(Range<usize>, Checksums)>,
     /// ICMP errors that may still be sent in this tick.
@@ -53,6 +54,7 @@ impl DataPath {
         DataPath {
             out: Batch::with_detours(detours.clone()),
             unfragmented: Batch::with_detours(detours.clone()).unfragmented(),
+            shaping: Shaping::default(),
             packets: vec![],
             icmp_errors_left: MAX_ICMP_ERRORS,
             refused_batches: 0,
@@ -77,6 +79,7 @@ impl DataPath {
         let (out, own_address) = (&mut self.out, peers.own_address());
         let start = HEADROOM + tun.vnet_len();
         let labelled = Labelled::find(raw.get(start..).unwrap_or_default(), *label_key);
+        let mut peer_to_probe = None;
         let sent = match raw.split_at_checked(start) {
             None => Err(DropReason::Malformed),
             Some((front, packet)) => match (
@@ -85,7 +88,7 @@ impl DataPath {
             ) {
                 (None, _) => Err(DropReason::Malformed),
                 (_, Err(reason)) => Err(reason),
-                (Some(vnet), Ok(SendVia::Session(session))) => {
+                (Some(vnet), Ok(SendVia::Session(peer, session))) => {
                     let (vnet, packet) = match &labelled {
                         Some(labelled) => labelled.encapsulate(vnet, raw, start),
                         None => (vnet, &mut raw[start..]),
@@ -101,11 +104,19 @@ impl DataPath {
                     };
                     let (mut error, checksums) = (None, session.checksums(now));
                     let segment_limit = session.segment_limit(mtu);
+                    let is_shaped = context.number == 0 && session.is_shaped();
+                    if !is_shaped && session.is_worth_probe(packet.len(), now) {
+                        peer_to_probe = Some(peer);
+                    }
                     let send = |segment: &[u8]| {
                         if segment.len() > mtu && reports_errors && error.is_none() {
                             error = too_long(segment, mtu);
                         }
-                        session.send_packet(segment, mtu, out, drops, now);
+                        if is_shaped {
+                            self.shaping.enqueue(peer, segment, own_address, now);
+                        } else {
+                            session.send_packet(segment, mtu, out, drops, now);
+                        }
                     };
                     let split = segment::split(&vnet, packet, segment_limit, checksums, send);
                     if let Some(error) = error {
@@ -128,6 +139,14 @@ impl DataPath {
         }
         if out.is_full() {
             socket.send(out, drops);
+        }
+        match peer_to_probe {
+            Some(peer) if context.number == 0 => self.shaping.probe(peer, context, out),
+            Some(peer) => {
+                // If the message is lost, further traffic repeats it.
+                let _ = threads.workers[0].try_send(WorkerMessage::Loaded(peer));
+            }
+            None => {}
         }
     }
 

@@ -9,6 +9,7 @@ mod cookies;
 mod deleted_device;
 mod detours;
 mod engines;
+mod full_line;
 mod handover;
 mod impaired_network;
 mod interop;

@@ -194,7 +194,7 @@ fn inspect(packet: &[u8]) {
     let probe = probe::parse(packet, HERE);
     assert!(probe.is_none() || packet[12..16] == PEER.octets(), "a probe of another sender");
     if let Some(Probe::Request(asked)) = probe {
-        let reply = probe::parse(&probe::reply(asked, UNIX_EPOCH, PEER.into(), HERE), THERE);
+        let reply = probe::parse(&probe::reply(asked, UNIX_EPOCH, PEER.into(), 1, HERE), THERE);
         assert!(matches!(reply, Some(Probe::Reply(answered, _)) if answered == asked));
     }
     let is_of_lane = lane::check(packet, HERE);
@@ -257,7 +257,7 @@ fn sent_seeds() -> Vec<Vec<u8>> {
 }
 
 fn received_seeds() -> Vec<Vec<u8>> {
-    let probes = [probe::request(1, 0, THERE), probe::reply(1, UNIX_EPOCH, OWN.into(), THERE)];
+    let probes = [probe::request(1, 0, THERE), probe::reply(1, UNIX_EPOCH, OWN.into(), 1, THERE)];
     let mut all = vec![probes.map(|probe| record(0, &probe)).concat()];
     all.push(lane::seeds(THERE).map(|message| record(0, &message)).concat());
     for frame in frames() {

@@ -72,7 +72,7 @@ impl Node {
         state.received += 1;
         let addresses = OverlayAddresses { own: [10, 0, 0, peer].into(), peer: OWN };
         if let Some(Probe::Request(number)) = probe::parse(request, addresses) {
-            let reply = probe::reply(number, UNIX_EPOCH, self.seen.into(), addresses);
+            let reply = probe::reply(number, UNIX_EPOCH, self.seen.into(), 0, addresses);
             self.watch.handle_echo(&reply, self.now);
         }
     }

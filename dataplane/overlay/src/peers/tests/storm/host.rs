@@ -147,7 +147,7 @@ impl Host {
     }
 
     pub(super) fn send(&mut self, packet: &[u8], now: Instant) {
-        let Ok(SendVia::Session(session)) = self.table.route(packet, &mut self.out, now) else {
+        let Ok(SendVia::Session(_, session)) = self.table.route(packet, &mut self.out, now) else {
             panic!("the first worker has a session with every peer");
         };
         session.send_packet(packet, MTU, &mut self.out, &self.drops, now);
