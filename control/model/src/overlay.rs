@@ -70,6 +70,16 @@ pub struct OverlayPeer {
     pub lane_packets: u64,
     /// Mean round-trip time of probes.
     pub round_trip_seconds: Option<f64>,
+    /// Estimated rate towards a distant peer, with the tunnel's headers. It is known once the path
+    /// has been full.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_bytes_per_second: Option<f64>,
+    /// Mean round-trip time to a distant peer during its last traffic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loaded_round_trip_seconds: Option<f64>,
+    /// Whether packets to it are queued fairly, because the path is full or recently was.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub shaped: bool,
     /// Share of probes without an answer, 0 to 1.
     pub loss: Option<f64>,
     /// Path MTU, bytes.

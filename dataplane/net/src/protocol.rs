@@ -194,6 +194,12 @@ pub struct PeerReport {
     pub unanswered: bool,
     /// Whether a requested measurement has not finished, so that the fields below are older.
     pub pending: bool,
+    /// Bytes per second that a distant path carried to it when it was last full.
+    pub rate: Option<f64>,
+    /// Mean round-trip time of a distant path during its last traffic, in seconds.
+    pub loaded_round_trip: Option<f64>,
+    /// Whether the engine queues the packets to it.
+    pub shaped: bool,
     /// Seconds since path probing to it began. All fields below are from that probing.
     pub measured: Option<f64>,
     /// Mean round-trip time in seconds.

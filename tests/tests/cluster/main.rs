@@ -49,6 +49,7 @@ mod images;
 mod ingress;
 mod killed;
 mod labels;
+mod line;
 mod lock;
 mod log_level;
 mod logs;

@@ -86,6 +86,29 @@ fn own_traffic(families: &Families<'_>, net: &NetStatus) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The distant paths under load.
+fn loads(families: &Families<'_>, net: &NetStatus) -> anyhow::Result<()> {
+    let rate = families.gauge(
+        "shoal_overlay_path_rate_bytes_per_second",
+        "Estimated rate towards a distant peer, from when its path was last full.",
+        &["peer"],
+    )?;
+    let round_trip = families.seconds(
+        "shoal_overlay_loaded_round_trip_seconds",
+        "Mean round-trip time to a distant peer during its last traffic.",
+        &["peer"],
+    )?;
+    for peer in &net.peers {
+        if let Some(bytes) = peer.rate {
+            rate.with_label_values(&[&peer.hostname]).set(bytes as i64);
+        }
+        if let Some(time) = peer.loaded_round_trip {
+            round_trip.with_label_values(&[&peer.hostname]).set(time);
+        }
+    }
+    Ok(())
+}
+
 /// What the `shoal net` process reports: overlay and DNS.
 pub(super) fn of_net(families: &Families<'_>, net: &NetStatus) -> anyhow::Result<()> {
     let generation = families.gauge(
@@ -147,6 +170,7 @@ pub(super) fn of_net(families: &Families<'_>, net: &NetStatus) -> anyhow::Result
         bytes.with_label_values(&[peer.hostname.as_str(), "tx"]).inc_by(peer.tx_bytes);
         handshakes.with_label_values(&[&peer.hostname]).inc_by(peer.handshakes);
     }
+    loads(families, net)?;
     own_traffic(families, net)?;
     let drops = families.counter(
         "shoal_overlay_drops_total",

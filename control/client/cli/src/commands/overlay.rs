@@ -43,7 +43,7 @@ async fn check_all(client: &Client, output: Output) -> CliResult<()> {
                 println!("{}: its paths could not be probed: {}", node.node, node.error);
             }
             nodes.iter().filter_map(plain_peers).for_each(|line| print!("{line}"));
-            nodes.iter().for_each(|node| print!("{}", obstacles(node)));
+            nodes.iter().for_each(|node| print!("{}{}", obstacles(node), loads(node)));
             for (from, to) in paths() {
                 to.problems.iter().for_each(|problem| println!("{from} to {}: {problem}", to.node));
             }
@@ -89,6 +89,7 @@ fn text(overlay: &Overlay) -> String {
     }
     out.extend(plain_peers(overlay));
     out.push_str(&obstacles(overlay));
+    out.push_str(&loads(overlay));
     for peer in &overlay.peers {
         peer.problems
             .iter()
@@ -103,6 +104,23 @@ fn obstacles(overlay: &Overlay) -> String {
         format!("{} to {}: {}\n", overlay.node, peer.node, peer.path_summary())
     };
     overlay.peers.iter().filter(|peer| !peer.obstacle.is_empty()).map(line).collect()
+}
+
+/// A line for each distant path that has carried traffic.
+fn loads(overlay: &Overlay) -> String {
+    let line = |peer: &OverlayPeer| {
+        let milliseconds = peer.loaded_round_trip_seconds? * 1e3;
+        let rate = match peer.rate_bytes_per_second {
+            Some(bytes) => format!("about {:.1} Mbit/s", bytes * 8e-6),
+            None => "rate unknown".to_owned(),
+        };
+        let state = if peer.shaped { ", shaped" } else { "" };
+        Some(format!(
+            "{} to {}: {rate}, round trip {milliseconds:.0}ms under load{state}\n",
+            overlay.node, peer.node
+        ))
+    };
+    overlay.peers.iter().filter_map(line).collect()
 }
 
 /// A line with the peers to which a node sends without encryption.
@@ -148,4 +166,24 @@ fn without_lane(overlay: &Overlay) -> String {
             .then(|| format!("{from} to {to}: no eBPF fast path for small packets: {reason}\n"))
     };
     REASONS.into_iter().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_distant_paths_get_a_line_with_their_rate_and_delay() {
+        let peers = serde_json::json!([
+            {"Node": "near", "RoundTripSeconds": 0.0002},
+            {"Node": "free", "LoadedRoundTripSeconds": 0.0301},
+            {"Node": "full", "LoadedRoundTripSeconds": 0.034, "RateBytesPerSecond": 2.5e6, "Shaped": true},
+        ]);
+        let peers = serde_json::from_value(peers).unwrap();
+        assert_eq!(
+            loads(&Overlay { node: "home".to_owned(), peers, ..Overlay::default() }),
+            "home to free: rate unknown, round trip 30ms under load\n\
+             home to full: about 20.0 Mbit/s, round trip 34ms under load, shaped\n"
+        );
+    }
 }
