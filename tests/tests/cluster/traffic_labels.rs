@@ -176,8 +176,15 @@ impl Scene {
 
     fn walk_at_a_distance(&self, label: &TrafficLabel) {
         let _delay = self.cluster.delay(2, DISTANCE).unwrap();
-        sh(self.cluster.node(0), "shoal overlay check");
-        self.walk(label, case(label.name));
+        let measure = || self.cluster.node(2).shoal(&["overlay", "check"]).unwrap();
+        measure();
+        thread::scope(|scope| {
+            let walk = scope.spawn(|| self.walk(label, case(label.name)));
+            // A measurement that began before the delay keeps its shortest round trip.
+            while !walk.is_finished() {
+                measure();
+            }
+        });
     }
 
     fn set_checks(&self, check: &str) {
