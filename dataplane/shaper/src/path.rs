@@ -23,6 +23,9 @@ use std::time::{Duration, Instant};
 const FIRST_REST: Duration = Duration::from_secs(10);
 const REST_FACTOR: u32 = 3;
 const MAX_REST: Duration = Duration::from_secs(120);
+/// Above 400 Mbit/s, one thread may carry less than several did. So the first attempt, too, has to
+/// keep the rate.
+const FAST: f64 = 50e6;
 /// A queue holds this many seconds at the path's capacity, and at least some GSO packets.
 const QUEUE_SECONDS: f64 = 0.5;
 const MIN_QUEUE_BYTES: usize = 256 << 10;
@@ -173,7 +176,12 @@ impl Path {
             "a path is full: shaping it"
         );
         let rest = self.rest.take();
-        let unshaped = rest.map(|rest| Rates { own: rest.rate, others: sharing.others });
+        let unshaped = match rest {
+            Some(rest) => Some(rest.rate),
+            None if controller.capacity() > FAST => Some(controller.capacity()),
+            None => None,
+        };
+        let unshaped = unshaped.map(|own| Rates { own, others: sharing.others });
         self.reported_rate = Some(controller.capacity());
         self.shaping = Some(Shaping {
             service: service(controller.capacity(), reading),

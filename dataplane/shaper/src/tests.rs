@@ -247,6 +247,22 @@ fn a_starved_thread_costs_little_throughput() {
 }
 
 #[test]
+fn a_fast_path_that_one_thread_cannot_carry_is_left_alone() {
+    let line = Line { rate: 600.0 * MEGABIT, round_trip: 0.01, buffer: 0.02, ..HOME };
+    for (share_while_shaped, stays_shaped) in [(1.0, true), (0.6, false)] {
+        let mut world = visited(line, 1);
+        world.add(Flow { behaviour: Behaviour::Window(1_200.0), ..DOWNLOAD });
+        for _ in 0..100 {
+            let share = if world.shaper.shaped().is_empty() { 1.0 } else { share_while_shaped };
+            world.line().rate = line.rate * share;
+            world.run(0.02);
+        }
+        assert!(world.was_shaped);
+        assert_eq!(world.shaper.shaped().contains(&0), stays_shaped);
+    }
+}
+
+#[test]
 fn a_peers_clock_may_drift_jump_or_be_missing() {
     for (drift, jump, is_kernel) in [(9e-5, 3.0, false), (-9e-5, -3.0, false), (0.0, 0.0, true)] {
         let line = Line { rate: 8.0 * MEGABIT, ..HOME };

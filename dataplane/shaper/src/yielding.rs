@@ -21,7 +21,7 @@ const FALLING_PERIODS: u32 = 4;
 /// A period counts as falling below this multiple of the last, and all together below the second.
 const FALL: f64 = 0.98;
 const TOTAL_FALL: f64 = 0.8;
-/// An attempt after a rest must keep this part of the unshaped rate, for so many periods.
+/// An attempt on trial must keep this part of the unshaped rate, for so many periods.
 const KEPT_RATE: f64 = 0.85;
 const TRIAL_PERIODS: u32 = 8;
 /// A smaller part of all paths' rates is lost in the errors of their estimates.
@@ -111,7 +111,7 @@ pub(crate) struct Yielding {
 }
 
 impl Yielding {
-    /// `unshaped`: the rates during the rest before this attempt.
+    /// `unshaped`: the rates before this attempt, if it has to keep them.
     pub(crate) fn new(unshaped: Option<Rates>, now: Instant) -> Yielding {
         Yielding {
             drain: None,
