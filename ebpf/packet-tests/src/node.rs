@@ -88,7 +88,11 @@ impl Node {
     /// # Panics
     ///
     /// When a part cannot be made.
-    pub fn over(mut tables: Tables) -> Node {
+    pub fn over(tables: Tables) -> Node {
+        Node::with_programs(tables, &PROGRAMS)
+    }
+
+    fn with_programs(mut tables: Tables, programs: &[(&str, &[&str])]) -> Node {
         let namespaces = [Namespace::new(), Namespace::new(), Namespace::new()];
         let [a, b, outside] = &namespaces;
         let (a_index, a_socket) = link("task-a", a);
@@ -109,7 +113,7 @@ impl Node {
         let tunnel_index = system::ifindex("shoal0");
         tables.config(Node::overlay(), tunnel_index, uplink);
         let mut links = vec![];
-        for (program, interfaces) in PROGRAMS {
+        for (program, interfaces) in programs {
             links.extend(attach(&mut tables, program, interfaces));
         }
         let sockets = [a_socket, b_socket, outside_socket, tunnel];
@@ -184,20 +188,22 @@ impl Node {
         self.links.extend(links);
     }
 
-    /// Makes the second container's veth the control veth, in place of a container's.
+    /// A node whose second veth is the control veth, in place of a container's.
     ///
     /// # Panics
     ///
     /// When a part cannot be made.
-    pub fn control_veth(&mut self) {
-        self.links.clear();
-        for (program, interface) in
-            [("from_container", "task-a"), ("from_control", "task-b"), ("from_overlay", "shoal0")]
-        {
-            self.links.extend(attach(&mut self.tables, program, &[interface]));
-        }
-        let map = self.tables.object.map_mut("CONTROL_VETH").expect("a map");
-        Array::try_from(map).and_then(|mut map| map.set(0, self.b, 0)).expect("CONTROL_VETH");
+    pub fn with_control_veth() -> Node {
+        // A link cannot be replaced later: another test's child process may hold it open for a moment.
+        let programs: [(&str, &[&str]); 3] = [
+            ("from_container", &["task-a"]),
+            ("from_control", &["task-b"]),
+            ("from_overlay", &["shoal0"]),
+        ];
+        let mut node = Node::with_programs(Tables::reused(), &programs);
+        let map = node.tables.object.map_mut("CONTROL_VETH").expect("a map");
+        Array::try_from(map).and_then(|mut map| map.set(0, node.b, 0)).expect("CONTROL_VETH");
+        node
     }
 
     /// Adds the device for plain packets, on VXLAN's port.

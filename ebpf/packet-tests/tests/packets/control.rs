@@ -18,8 +18,7 @@ fn remote_task() -> IpAddr {
 }
 
 /// Both tasks are on the network of the nodes' own addresses.
-fn node_without_control_veth() -> Node {
-    let mut node = Node::new();
+fn with_endpoints(mut node: Node) -> Node {
     node.tables.endpoint(local_task(), INGRESS, 2, node.a);
     node.tables.endpoint(remote_task(), INGRESS, 6, 0);
     node.tables.endpoint(Node::other_node(), INGRESS, 0, 0);
@@ -27,9 +26,7 @@ fn node_without_control_veth() -> Node {
 }
 
 fn node() -> Node {
-    let mut node = node_without_control_veth();
-    node.control_veth();
-    node
+    with_endpoints(Node::with_control_veth())
 }
 
 fn call(from: IpAddr, to: IpAddr) -> Frame {
@@ -112,6 +109,6 @@ fn the_daemon_sends_only_calls_to_nodes_and_only_from_its_own_address() {
 fn a_node_without_a_control_veth_drops_calls() {
     isolated(|| {
         let frame = call(Node::other_node(), Node::overlay());
-        node_without_control_veth().expect_drop(Port::Tunnel, &frame, DropReason::NoEndpoint);
+        with_endpoints(Node::new()).expect_drop(Port::Tunnel, &frame, DropReason::NoEndpoint);
     });
 }
