@@ -155,6 +155,12 @@ impl Membership {
         (manager, start_error): (Option<Manager>, Option<String>),
         unlock_key: Option<String>,
     ) -> Result<()> {
+        if unlock_key.is_some() && self.host.has_secrets_on_disk {
+            tracing::warn!(
+                "autolock does not protect the secrets that --secrets-on-disk saves on this \
+                 manager: remove that option, or encrypt the disk"
+            );
+        }
         let certificate = watch::Sender::new(Arc::new(certificate));
         let api_tls = self.host.api_tls.clone();
         let config = AgentConfig {
