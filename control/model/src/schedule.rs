@@ -1,4 +1,4 @@
-//! When a job runs, by its labels: Shoal's own, or those of swarm-cronjob.
+//! When a job runs, according to Shoal's labels or swarm-cronjob's.
 use crate::{Mode, Times, TimesError, docker::ServiceSpec, row_digest};
 use shoal_labels::{
     CRONJOB_ENABLE, CRONJOB_REPLICAS, CRONJOB_SCHEDULE, CRONJOB_SKIP_RUNNING, InvalidValue,

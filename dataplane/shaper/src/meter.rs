@@ -180,7 +180,7 @@ impl Meter {
         self.reading()
     }
 
-    /// Takes the present delay for that of the empty path. Any faster reply corrects this.
+    /// Uses the current delay as the path's idle delay. Any faster reply corrects this.
     pub(crate) fn rebase(&mut self) {
         let shortest = self.latest().map(|sample| sample.round_trip).reduce(f64::min);
         self.base_round_trip = shortest.or(self.base_round_trip);

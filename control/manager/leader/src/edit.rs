@@ -126,8 +126,8 @@ pub(crate) async fn node(
     .await
 }
 
-/// As [`node`], for a node that starts a session. Those of its `running` tasks that nothing has
-/// replaced continue.
+/// As [`node`], for a node that starts a session. Its `running` tasks continue unless another task
+/// has replaced them.
 pub(crate) async fn registration(
     store: &Store,
     id: &str,

@@ -58,7 +58,7 @@ impl Run<'_> {
         Ok(self.into_container(packet, receiver))
     }
 
-    /// Packets for this node itself: those of the routing mesh, echoes, and other nodes' calls.
+    /// Packets for this node itself: routing mesh traffic, echoes, and other nodes' calls.
     fn from_node(&mut self, packet: &mut Packet, sender: &Endpoint) -> Result<Verdict, Refusal> {
         let node = packet.source;
         self.step(format!("from {} to this node itself", ip(node)));

@@ -142,7 +142,7 @@ pub(crate) struct PeerRecord {
     /// Nanoseconds; zero unless the peer is distant.
     probe_interval: AtomicU64,
     load: Mutex<Option<Load>>,
-    /// In the first worker's record: those of the other workers.
+    /// In the first worker's record: the other workers' records.
     others: Mutex<Vec<Arc<PeerRecord>>>,
 }
 

@@ -96,7 +96,7 @@ impl Cluster {
     }
 }
 
-/// Whether a request carries a volume or images, as those of backups and restores do.
+/// Whether a request carries a volume or images, as in a backup or a restore.
 fn is_bulk(path: &str) -> bool {
     let path = split(path).map_or(path, |(_, bare)| bare);
     path == "/images/get" || path.starts_with("/shoal/volumes/") && path.ends_with("/archive")
