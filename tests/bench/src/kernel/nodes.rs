@@ -18,14 +18,20 @@ const TURN: Duration = Duration::from_millis(60);
 const BULK_TURN_SECONDS: f64 = 0.25;
 
 pub(super) fn workloads() -> Vec<Workload> {
-    let workload = |name: &str, is_short: bool, client: Client| Workload {
-        name: name.to_owned(),
-        units: ["1/s", "µs"],
-        serve: |_| Ok(()),
-        client,
-        needs_rate: false,
-        turns: TURNS,
-        aims: Vec::from_iter(is_short.then_some((Kind::Vxlan, Least::Ratio(0.8)))),
+    let workload = |name: &str, is_short: bool, client: Client| {
+        let mut aims = vec![(Kind::Earlier, Least::WithinSpread)];
+        if is_short {
+            aims.push((Kind::Vxlan, Least::Ratio(0.8)));
+        }
+        Workload {
+            name: name.to_owned(),
+            units: ["1/s", "µs"],
+            serve: |_| Ok(()),
+            client,
+            needs_rate: false,
+            turns: TURNS,
+            aims,
+        }
     };
     let mut all = Vec::from([1, 300, 1_300, 4_000].map(|size: usize| {
         workload(

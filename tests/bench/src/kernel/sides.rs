@@ -26,7 +26,7 @@ pub(super) enum Kind {
     Engine,
     /// Shoal with its defaults
     Default,
-    /// The program in SHOAL_EARLIER, for bytes alone
+    /// The program in SHOAL_EARLIER, only in `nodes`
     Earlier,
     /// Shoal in a trusted subnet
     Trusted,
