@@ -270,7 +270,8 @@ impl Cluster {
         let node = &self.nodes[index];
         node.script("ip link set eth0 gso_max_segs 1")?;
         let delay = line.round_trip / 2;
-        self.wire.delay(node, Link { delay, jitter: 0.0, loss: line.loss, line: Some(line) })
+        let link = Link { delay, jitter: line.jitter, loss: line.loss, line: Some(line) };
+        self.wire.delay(node, link)
     }
 
     /// Returns the program file and one of another version: the program that `cargo xtask test

@@ -32,16 +32,18 @@ pub(crate) fn bench(
     ensure!(
         earlier.is_none()
             || runs_kernel("nodes")
+            || name == "overlay" && part.as_deref() == Some("disturbed")
             || ["scale", "change", "databases"].contains(&name),
-        "only `kernel nodes`, `scale`, `change` and `databases` take --earlier"
+        "only `kernel nodes`, `overlay disturbed`, `scale`, `change` and `databases` take --earlier"
     );
-    let runs_daemons = name == "overlay" && matches!(part.as_deref(), Some("nat" | "lines"));
+    let runs_daemons =
+        name == "overlay" && matches!(part.as_deref(), Some("nat" | "lines" | "disturbed"));
     ensure!(
         prebuilt.is_none()
             || runs_daemons
             || ["footprint", "databases", "dns", "nodes", "runtime"].contains(&name),
-        "only `footprint`, `databases`, `dns`, `nodes`, `runtime`, `overlay nat` and `overlay lines` \
-         take --program"
+        "only `footprint`, `databases`, `dns`, `nodes`, `runtime`, `overlay nat`, `overlay lines` \
+         and `overlay disturbed` take --program"
     );
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.

@@ -197,11 +197,11 @@ enum Task {
         /// Of the same: only some of `vxlan`, `engine`, `default`, `trusted` and `earlier`
         #[arg(long, value_name = "SIDE,…")]
         sides: Option<String>,
-        /// Of `kernel nodes`, `scale`, `change` or `databases`: compare with the last release, or with this commit
-        /// or program
+        /// Of `kernel nodes`, `overlay disturbed`, `scale`, `change` or `databases`: compare with the last
+        /// release, or with this commit or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
-        /// Of `footprint`, `databases`, `dns`, `nodes`, `runtime`, `overlay nat` or `overlay lines`: measure
+        /// Of `footprint`, `databases`, `dns`, `nodes`, `runtime`, `overlay nat`, `lines` or `disturbed`: measure
         /// this program instead of building one
         #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,
