@@ -58,7 +58,7 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 71] = [
+pub(crate) const SHAPES: [Shape; 72] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<u32, u32>("CONTROL_VETH", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
@@ -101,6 +101,7 @@ pub(crate) const SHAPES: [Shape; 71] = [
     shape::<u32, CachedSocket>("SOCKET_CACHE", MAX_CACHED_SOCKETS),
     shape::<u32, SocketVip>("SOCKETS", 0),
     shape::<u32, u32>("OWN_CONGESTION", 0),
+    shape::<u32, shoal_maps::QueueWatch>("QUEUE_WATCHES", 0),
     shape::<u32, Masquerade>("MASQUERADE", 1),
     shape::<EgressInterfaceKey, EgressInterface>("EGRESS_LINKS", MAX_EGRESS_INTERFACES),
     shape::<lpm_trie::Key<[u8; 16]>, u32>("ROUTES", MAX_ROUTES),

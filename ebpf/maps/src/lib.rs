@@ -17,6 +17,7 @@ mod calls;
 mod choice;
 mod client_port;
 mod clients;
+mod congestion;
 mod connection;
 mod destinations;
 mod drop;
@@ -51,6 +52,7 @@ pub use clients::{
     ADMITTED, BanEnd, CLIENT_LISTS, ClientBits, ClientKey, HAS_BANS, HAS_CLIENT_RULES,
     MAX_BAN_ENTRIES, MAX_CLIENT_RULES, MAX_NESTED_BANS, REFUSED,
 };
+pub use congestion::{Congestion, DISTANT_US, QueueWatch, RoundTrips};
 pub use connection::{
     CONNECTION_STATES, ConnectionState, TCP_ACK, TCP_EVENTS, TCP_FIN, TCP_RST, TCP_SYN,
     connection_state, next_state_flags, state_flags,
@@ -102,9 +104,7 @@ pub use tail_calls::{
     ANSWER, AnswerKind, EGRESS, FLOOD, FROM_PLAIN, GROUP, ICMP_CONTAINER, ICMP_OVERLAY,
     ICMP_UPLINK, MAX_PROGRAMS, MESH, NO_ENDPOINT, SEGMENT, SERVICE, TO_PLAIN,
 };
-pub use tcp::{
-    DISTANT_US, HANDSHAKE_BUCKETS, HANDSHAKE_FIRST, MAX_TCP_STATS, TcpKey, TcpSide, TcpStats,
-};
+pub use tcp::{HANDSHAKE_BUCKETS, HANDSHAKE_FIRST, MAX_TCP_STATS, TcpKey, TcpSide, TcpStats};
 pub use workers::{
     MAX_WORKERS, peer_of_index, session_index, worker_byte_offset, worker_hash, worker_of_index,
 };
@@ -388,6 +388,7 @@ mod pod {
         CachedCaller,
         CallKey,
         CallStats,
+        QueueWatch,
         AffinityKey,
         Affinity,
         RoundRobinKey,

@@ -4,8 +4,6 @@
 pub const HANDSHAKE_BUCKETS: usize = 16;
 /// Upper bound of the first bucket, µs; each next bound is twice as high, the last about a second.
 pub const HANDSHAKE_FIRST: u32 = 32;
-/// A peer is distant if no round trip is shorter, µs.
-pub const DISTANT_US: u32 = 5_000;
 /// Entries of map `TCP_STATS`: two sides of every backend.
 pub const MAX_TCP_STATS: u32 = 2 * crate::MAX_BACKENDS;
 

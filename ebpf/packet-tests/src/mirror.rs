@@ -14,11 +14,14 @@ use std::{
 
 /// The shortest delay of a packet.
 const DELAY: Duration = Duration::from_millis(4);
+/// The delay of a packet while other traffic fills a modem's buffer.
+const QUEUED_DELAY: Duration = Duration::from_millis(60);
 const MTU: usize = 1500;
 
 /// It runs until it is dropped.
 pub struct Mirror {
     is_stopped: Arc<AtomicBool>,
+    has_queue: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -37,10 +40,13 @@ impl Mirror {
         ip("link set mirror up");
         let is_stopped = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&is_stopped);
+        let has_queue = Arc::new(AtomicBool::new(false));
+        let is_slow = Arc::clone(&has_queue);
         let thread = thread::spawn(move || {
             while !stop.load(Ordering::Relaxed) {
                 let packets = Vec::from_iter(std::iter::from_fn(|| read(&mut device)));
-                thread::sleep(DELAY);
+                let waits = is_slow.load(Ordering::Relaxed) && !packets.is_empty();
+                thread::sleep(if waits { QUEUED_DELAY } else { DELAY });
                 for mut packet in packets.into_iter().filter(|packet| packet[0] >> 4 == 4) {
                     // Swapping the addresses changes no checksum.
                     packet[12..20].rotate_left(4);
@@ -48,7 +54,12 @@ impl Mirror {
                 }
             }
         });
-        Mirror { is_stopped, thread: Some(thread) }
+        Mirror { is_stopped, has_queue, thread: Some(thread) }
+    }
+
+    /// Makes packets wait as they would behind other traffic, or ends that.
+    pub fn set_queue(&self, has_queue: bool) {
+        self.has_queue.store(has_queue, Ordering::Relaxed);
     }
 }
 

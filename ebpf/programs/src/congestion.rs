@@ -4,6 +4,7 @@
 //! the handshake is slow ─> each round trip is watched
 //!   one is short ─> the peer is near, and was only busy
 //!   a transfer has begun ─> BBR, unless the application has made its own choice
+//!     other traffic fills the modem ─> CUBIC, until that queue is gone
 //! ```
 use aya_ebpf::{
     bindings::{
@@ -12,14 +13,16 @@ use aya_ebpf::{
         BPF_SOCK_OPS_RTT_CB, BPF_SOCK_OPS_RTT_CB_FLAG, bpf_map_type::BPF_MAP_TYPE_SK_STORAGE,
         bpf_sock, bpf_sock_ops,
     },
+    btf_maps::SkStorage,
     helpers::generated::{
-        bpf_getsockopt, bpf_setsockopt, bpf_sk_storage_get, bpf_sock_ops_cb_flags_set,
+        bpf_getsockopt, bpf_ktime_get_ns, bpf_setsockopt, bpf_sk_storage_get,
+        bpf_sock_ops_cb_flags_set,
     },
     macros::btf_map,
     programs::{SockOpsContext, SockoptContext},
 };
 use core::ptr::{null, null_mut};
-use shoal_maps::DISTANT_US;
+use shoal_maps::{Congestion, DISTANT_US, QueueWatch, RoundTrips};
 
 /// The socket option that names the congestion control (tcp(7)).
 const SOL_TCP: i32 = 6;
@@ -31,6 +34,8 @@ const NAME_LENGTH: i32 = 8;
 /// Acknowledged bytes that make a transfer. They take at least two round trips, so one delay is no
 /// evidence of distance.
 const TRANSFER: u64 = 32 << 10;
+/// The kernel keeps the smoothed round trip in eighths of a microsecond.
+const SRTT_SHIFT: u32 = 3;
 
 /// Like aya's `SkStorage`, but an accepted socket inherits the entry of its listener.
 #[repr(C)]
@@ -55,6 +60,10 @@ static OWN_CONGESTION: InheritedStorage = InheritedStorage {
     max_entries: null(),
     map_flags: null(),
 };
+
+/// Has an entry for each socket that was switched to BBR here.
+#[btf_map]
+static QUEUE_WATCHES: SkStorage<QueueWatch> = SkStorage::new();
 
 /// Notes an application's choice, and changes nothing about the call.
 #[inline(always)]
@@ -84,16 +93,59 @@ pub(crate) fn handle(ctx: &SockOpsContext) {
             }
         }
         BPF_SOCK_OPS_RTT_CB => {
-            // SAFETY: a field of the context.
-            let acknowledged = unsafe { (&raw const (*ops).bytes_acked).read_volatile() };
-            if !is_distant(ops) {
+            if !handle_round_trip(ops) {
                 watch_round_trips(ops, false);
-            } else if acknowledged >= TRANSFER {
-                watch_round_trips(ops, false);
-                switch(ops);
             }
         }
         _ => {}
+    }
+}
+
+/// Returns whether later round trips matter.
+#[inline(always)]
+fn handle_round_trip(ops: *mut bpf_sock_ops) -> bool {
+    // SAFETY: fields of the context.
+    let socket = unsafe { (&raw const (*ops).__bindgen_anon_2.sk).read_volatile() };
+    let acknowledged = unsafe { (&raw const (*ops).bytes_acked).read_volatile() };
+    if acknowledged < TRANSFER {
+        return is_distant(ops);
+    }
+    if has_choice(socket, 0) {
+        return false;
+    }
+    if let Some(watch) = queue_watch(socket, 0) {
+        follow_queue(ops, watch);
+        return true;
+    }
+    // Any other algorithm than Linux's default is a choice of the operator.
+    is_distant(ops)
+        && algorithm(ops) == CUBIC
+        && set_algorithm(ops, BBR)
+        && queue_watch(socket, BPF_SK_STORAGE_GET_F_CREATE.into()).is_some()
+}
+
+#[inline(always)]
+fn follow_queue(ops: *mut bpf_sock_ops, watch: *mut QueueWatch) {
+    // SAFETY: fields of the context, and storage of a socket that TCP has locked.
+    let switch = unsafe {
+        let round_trips = RoundTrips {
+            shortest: (&raw const (*ops).rtt_min).read_volatile(),
+            smoothed: (&raw const (*ops).srtt_us).read_volatile() >> SRTT_SHIFT,
+        };
+        (*watch).handle_round_trip(round_trips, bpf_ktime_get_ns())
+    };
+    match switch {
+        None => {}
+        Some(Congestion::Bbr) => {
+            set_algorithm(ops, BBR);
+        }
+        Some(Congestion::Cubic) => {
+            // Starting BBR resets the slow start threshold, so CUBIC finds its share as a new connection
+            // does. From BBR's small window it would take minutes.
+            set_algorithm(ops, CUBIC);
+            set_algorithm(ops, BBR);
+            set_algorithm(ops, CUBIC);
+        }
     }
 }
 
@@ -116,27 +168,32 @@ fn watch_round_trips(ops: *mut bpf_sock_ops, is_watched: bool) {
     }
 }
 
-/// Any other algorithm than Linux's default is a choice of the operator.
 #[inline(always)]
-fn switch(ops: *mut bpf_sock_ops) {
+fn algorithm(ops: *mut bpf_sock_ops) -> u64 {
     let mut name: u64 = 0;
-    // SAFETY: a field of the context, and a buffer of the given length.
-    unsafe {
-        let socket = (&raw const (*ops).__bindgen_anon_2.sk).read_volatile();
-        let buffer = (&raw mut name).cast();
-        bpf_getsockopt(ops.cast(), SOL_TCP, TCP_CONGESTION, buffer, NAME_LENGTH);
-        if name == CUBIC && !has_choice(socket, 0) {
-            name = BBR;
-            // Fails if the kernel has no BBR, or if a route has locked the algorithm.
-            bpf_setsockopt(
-                ops.cast(),
-                SOL_TCP,
-                TCP_CONGESTION,
-                (&raw mut name).cast(),
-                NAME_LENGTH,
-            );
-        }
+    let buffer = (&raw mut name).cast();
+    // SAFETY: the context, and a buffer of the given length.
+    unsafe { bpf_getsockopt(ops.cast(), SOL_TCP, TCP_CONGESTION, buffer, NAME_LENGTH) };
+    name
+}
+
+/// False if the kernel lacks the algorithm, or if a route has locked another.
+#[inline(always)]
+fn set_algorithm(ops: *mut bpf_sock_ops, mut name: u64) -> bool {
+    let buffer = (&raw mut name).cast();
+    // SAFETY: the context, and a buffer of the given length.
+    unsafe { bpf_setsockopt(ops.cast(), SOL_TCP, TCP_CONGESTION, buffer, NAME_LENGTH) == 0 }
+}
+
+#[inline(always)]
+fn queue_watch(socket: *mut bpf_sock, flags: u64) -> Option<*mut QueueWatch> {
+    if socket.is_null() {
+        return None;
     }
+    let map = (&raw const QUEUE_WATCHES).cast_mut().cast();
+    // SAFETY: the map, and a socket that is not null.
+    let watch = unsafe { bpf_sk_storage_get(map, socket.cast(), null_mut(), flags) };
+    if watch.is_null() { None } else { Some(watch.cast()) }
 }
 
 #[inline(always)]

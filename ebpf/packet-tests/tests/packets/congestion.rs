@@ -66,6 +66,25 @@ fn only_a_distant_transfer_gets_bbr() {
 }
 
 #[test]
+fn a_transfer_uses_cubic_while_other_traffic_keeps_a_queue() {
+    /// Exchanges after which a switch is long overdue. Each takes at least 16 ms.
+    const MAX_EXCHANGES: usize = 1_000;
+    Cgroup::run("a_transfer_uses_cubic_while_other_traffic_keeps_a_queue", |_| {
+        let mirror = Mirror::start();
+        let best = best();
+        set_default("cubic");
+        let connection = Connection::open(&listen(), Mirror::ADDRESS);
+        assert_eq!(connection.after_sending(TRANSFER), [best, best]);
+        for (has_queue, expected) in [(true, "cubic"), (false, best)] {
+            mirror.set_queue(has_queue);
+            let has_switched =
+                (0..MAX_EXCHANGES).any(|_| connection.after_sending(1) == [expected, expected]);
+            assert!(has_switched, "{expected} was never chosen");
+        }
+    });
+}
+
+#[test]
 fn a_choice_of_the_application_or_the_operator_wins() {
     Cgroup::run("a_choice_of_the_application_or_the_operator_wins", |_| {
         let _mirror = Mirror::start();
