@@ -23,6 +23,8 @@ use std::time::{Duration, Instant};
 const FIRST_REST: Duration = Duration::from_secs(10);
 const REST_FACTOR: u32 = 3;
 const MAX_REST: Duration = Duration::from_secs(120);
+/// Probes follow the traffic, so this time without a reading means that a transfer has ended.
+const SILENCE: Duration = Duration::from_secs(1);
 /// Above 400 Mbit/s, one thread may carry less than several did. So the first attempt, too, has to
 /// keep the rate.
 const FAST: f64 = 50e6;
@@ -81,6 +83,7 @@ struct Rest {
     round_trip: Duration,
     /// The mean rate without shaping, which the next attempt has to match.
     rate: f64,
+    last_probe: Instant,
 }
 
 #[derive(Debug)]
@@ -156,8 +159,12 @@ impl Path {
         if self.shaping.is_some() || self.meter.is_near() {
             return false;
         }
+        if self.rest.take_if(|rest| reading.probed_at >= rest.last_probe + SILENCE).is_some() {
+            tracing::debug!(peer = self.peer, "a new transfer ends the pause of shaping");
+        }
         let mut suspected = *reading;
         if let Some(rest) = &mut self.rest {
+            rest.last_probe = reading.probed_at;
             rest.rate += (reading.delivered - rest.rate) * SMOOTHING;
             if now < rest.until {
                 return false;
@@ -316,7 +323,13 @@ impl Path {
             _ => FIRST_REST,
         };
         tracing::debug!(peer = self.peer, ?futility, ?length, "shaping does not help: pausing it");
-        self.rest = Some(Rest { until: now + length, length, round_trip, rate: reading.delivered });
+        self.rest = Some(Rest {
+            until: now + length,
+            length,
+            round_trip,
+            rate: reading.delivered,
+            last_probe: reading.probed_at,
+        });
         // The estimate has followed this node's own retreat.
         self.reported_rate = None;
         if futility == Futility::QueueStays {

@@ -216,6 +216,21 @@ fn shaping_resumes_after_the_other_traffic() {
 }
 
 #[test]
+fn a_transfer_after_a_silence_is_shaped_at_once() {
+    let mut world = visited(HOME, 1);
+    let first = world.add(STEADY);
+    let other = world.add(Flow { is_foreign: true, ..DOWNLOAD });
+    world.run(3.0);
+    assert!(world.was_shaped && world.shaper.shaped().is_empty());
+    for sender in [VISITOR, first, other] {
+        world.stop(sender);
+    }
+    world.run(2.0);
+    run_alone(&mut world, STEADY, 1.0);
+    assert!(world.shaper.shaped().contains(&0));
+}
+
+#[test]
 fn a_longer_route_costs_little_throughput() {
     assert_keeps_throughput(HOME, |world| {
         let download = world.add(Flow { behaviour: Behaviour::Window(200.0), ..DOWNLOAD });
