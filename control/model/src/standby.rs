@@ -96,11 +96,21 @@ pub struct Duties {
     pub keeps: BTreeMap<PairId, Duty>,
     /// The volumes that are written only under a lease.
     pub leased: BTreeSet<String>,
+    /// The volumes whose standby has taken over, until their copies here are marked as superseded.
+    pub replaced: BTreeSet<String>,
     /// The volumes with a standby or backups, which `volume prune` leaves.
     pub protected: BTreeSet<String>,
     /// For a writer, the highest [sequence number](crate::backups::SEQUENCE) that the leader knows.
     /// `None` from 0.5.0.
     pub sequence: Option<i64>,
+}
+
+impl Duties {
+    /// The volumes that another node may be writing with its own copy, unless a manager says otherwise.
+    pub fn with_standby(&self) -> BTreeSet<String> {
+        let written = self.writes.values().flat_map(|duty| &duty.pair.volumes);
+        written.chain(&self.replaced).cloned().collect()
+    }
 }
 
 /// The leader's response to a node's last [`Report`], made after it has confirmed its quorum.
@@ -131,6 +141,8 @@ pub struct Report {
     pub ticket: u64,
     /// As in its [`Duties`].
     pub leased: BTreeSet<String>,
+    /// As in [`Duties::with_standby`]. Empty from 0.5.0.
+    pub with_standby: BTreeSet<String>,
     /// Its standby copies, also those of former pairs.
     pub copies: BTreeMap<PairId, StandbyCopy>,
     /// Why it cannot follow its directions.

@@ -39,8 +39,12 @@ pub fn directed_nodes(state: &State, reports: &Reports) -> BTreeSet<String> {
 /// Whether the nodes only have volumes to protect from pruning. Unlike leases and copies, that
 /// duty needs no regular calls.
 pub fn is_settled(state: &State, reports: &Reports) -> bool {
-    let is_quiet =
-        |it: &Report| it.leased.is_empty() && it.copies.is_empty() && it.error.is_empty();
+    let is_quiet = |it: &Report| {
+        it.leased.is_empty()
+            && it.with_standby.is_empty()
+            && it.copies.is_empty()
+            && it.error.is_empty()
+    };
     reports.values().flatten().all(is_quiet) && live_pairs(state).is_empty()
 }
 
@@ -96,6 +100,12 @@ pub fn directions(state: &State, reports: &Reports, id: &str) -> Directions {
             false => out.duties.leased.insert(name),
         };
     }
+    // These directions may arrive before the assignment that ends the old task. If the line fails in
+    // between, the node must not start that task again.
+    let unpaired = &report.with_standby - &out.duties.with_standby();
+    out.duties
+        .replaced
+        .extend(unpaired.into_iter().filter(|it| !may_write_freely(state, node, it)));
     for (former, copy) in report.copies.iter().filter(|it| !out.duties.keeps.contains_key(it.0)) {
         match fate(state, reports, id, copy) {
             Fate::Retired => out.retire.push(*former),

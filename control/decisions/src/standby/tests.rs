@@ -3,6 +3,7 @@ mod groups;
 use super::*;
 use crate::{HOST_SHUT_DOWN, choose_copy, testing::World};
 use shoal_model::{Availability, Fault, Object, ObjectKind, Role, Timestamp, standby::ContentId};
+use std::collections::BTreeSet;
 
 const AUTOMATIC: &str = "shoal.standby=1m;shoal.standby.takeover=5m";
 
@@ -92,6 +93,28 @@ fn an_operator_takes_over_only_from_a_writer_that_is_away_also_a_removed_one() {
     world.pass(120_000);
     world.run();
     assert!(world.running("db").iter().any(|task| task.node_id.as_deref() == Some("n2")));
+}
+
+#[test]
+fn a_former_writer_keeps_its_volume_as_replaced_only_if_the_standby_has_it_now() {
+    let volumes = BTreeSet::from(["rows".to_owned()]);
+    let replaced = |world: &World| {
+        let report = Report { with_standby: volumes.clone(), ..Report::default() };
+        let reports = Reports::from([("n1".to_owned(), Ok(report))]);
+        directions(&world.state, &reports, "n1").duties.replaced
+    };
+    let (mut world, pair, _) = paired("shoal.standby=1m");
+    world.apply(PAIRS.remove(&world.state, &pair.id.to_string()));
+    assert_eq!(replaced(&world), BTreeSet::new());
+
+    let (mut world, _, reports) = paired("shoal.standby=1m");
+    world.set_node("n1", |node| node.status.state = shoal_model::NodeState::Down);
+    world.apply(take_over(&world.state, &reports, "rows", world.now).unwrap());
+    let pair = planned(&mut world, &reports);
+    world.give_volume("n2");
+    let reports = reported(&world, &pair);
+    assert!(is_done(&planned(&mut world, &reports)));
+    assert_eq!(replaced(&world), volumes);
 }
 
 #[test]

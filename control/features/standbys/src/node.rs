@@ -174,7 +174,9 @@ impl Standbys {
         let content = |name: &String| (name.clone(), content_id(self.runtime.volumes(), name));
         report.contents = Some(directions.inquired.iter().map(content).collect());
         report.started = Some(self.started);
-        Report { leased: self.node.lock().duties().leased.clone(), ..report }
+        let node = self.node.lock();
+        let duties = node.duties();
+        Report { leased: duties.leased.clone(), with_standby: duties.with_standby(), ..report }
     }
 
     /// A duty counts only once it is on the disk, but a full disk must end no lease.
@@ -244,8 +246,7 @@ impl Standbys {
 fn protect(runtime: &Runtime, duties: &Duties) {
     let volumes = runtime.volumes();
     volumes.set_protected(&duties.protected);
-    let written = duties.writes.values().flat_map(|duty| &duty.pair.volumes);
-    volumes.set_with_standby(written.cloned().collect());
+    volumes.set_with_standby(duties.with_standby());
 }
 
 fn saved_duties(directory: &Path) -> io::Result<Duties> {
