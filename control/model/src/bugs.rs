@@ -139,6 +139,8 @@ bugs! {
     TakeOverWithoutLease,
     /// A node needs no lease after a takeover, before its copy is marked as superseded.
     ReleaseOldWriter,
+    /// A node without a manager starts a writer that has a standby and no lease.
+    RestartDespiteStandby,
     /// A node without a leader keeps a floating address that another one has taken over.
     KeepMovedAddress,
     /// A standby follows a volume whose content was replaced, as by a restore.

@@ -4,8 +4,9 @@
 mod checks;
 mod hosts;
 mod leader;
+mod reboots;
 
-use crate::{Outcome, rng::Rng, stats::Stats, trace::Trace, world::World};
+use crate::{OFFLINE, Outcome, rng::Rng, stats::Stats, trace::Trace, world::World};
 use hosts::Host;
 use leader::Leader;
 use shoal_model::{
@@ -41,6 +42,9 @@ struct Night {
     is_online: bool,
     /// Ticks for which two hosts on the LAN have had the address.
     doubled: u64,
+    /// Whether it is an [`OFFLINE`] seed. In the others, a host simply keeps its task.
+    has_reboots: bool,
+    stats: Stats,
 }
 
 pub(crate) fn simulate(seed: u64, print: bool) -> Outcome {
@@ -53,7 +57,7 @@ pub(crate) fn simulate(seed: u64, print: bool) -> Outcome {
         night.check()
     });
     let violation = violation.and_then(|()| night.check_end()).err();
-    let mut stats = Stats::default();
+    let mut stats = night.stats;
     (stats.seeds, stats.simulated) = (1, night.tick * 1_000_000_000);
     Outcome { seed, trace: night.trace.hash(), violation, stats }
 }
@@ -73,6 +77,8 @@ impl Night {
             firing,
             is_online: true,
             doubled: 0,
+            has_reboots: seed & OFFLINE != 0,
+            stats: Stats::default(),
         };
         night.apply(vec![night.state.migration(DataFormat::V7)]);
         let model = World::new(1, false).new_node(0, String::new());
@@ -183,6 +189,9 @@ impl Night {
             self.leader = Some(Leader::new(&self.state, self.tick));
         }
         self.is_online |= self.rng.chance(100);
+        if self.has_reboots && self.tick <= TROUBLED {
+            self.take_over_by_hand();
+        }
         if self.tick > TROUBLED || !self.rng.chance(60) {
             return;
         }
@@ -193,7 +202,12 @@ impl Night {
         let fault = faults[self.rng.weighted(&[1, 1, 1, 2, 1, 1, 1, 3])];
         self.note(fault, host);
         match fault {
-            "power" => self.hosts[host].lose_power(until),
+            "power" => {
+                self.hosts[host].lose_power(until);
+                if self.has_reboots {
+                    self.cut_power_and_line(host, until);
+                }
+            }
             "cut" => self.hosts[host].cut_until = until,
             "cut-from-leader" => self.hosts[host].unled_until = until,
             "daemon" => self.hosts[host].restart_daemon(now),

@@ -80,6 +80,7 @@ pub fn report(outcome: &Outcome) -> String {
         OPERATOR => format!("operator:{}", seed ^ OPERATOR),
         CHECKED => format!("checked:{}", seed ^ CHECKED),
         OFFLINE => format!("offline:{}", seed ^ OFFLINE),
+        REBOOTS => format!("reboots:{}", seed ^ REBOOTS),
         _ => seed.to_string(),
     };
     format!(
@@ -115,6 +116,10 @@ pub const CHECKED: u64 = 1 << 57;
 /// keep them when they return.
 pub const OFFLINE: u64 = 1 << 56;
 
+/// These bits make a seed like [`FAILOVER`], whose hosts reboot without a manager, and whose operator
+/// takes over by hand meanwhile.
+pub const REBOOTS: u64 = FAILOVER | OFFLINE;
+
 /// The number of a seed without its bits.
 pub(crate) fn number_of(seed: u64) -> u64 {
     seed & !(PLAIN | EARLIER | FORMER | VOLUMES | FAILOVER | OPERATOR | CHECKED | OFFLINE)
@@ -122,7 +127,8 @@ pub(crate) fn number_of(seed: u64) -> u64 {
 
 /// Seeds that have found a fault. `plain:` stands for [`PLAIN`], `earlier:` for [`EARLIER`],
 /// `former:` for [`FORMER`], `volumes:` for [`VOLUMES`], `failover:` for [`FAILOVER`],
-/// `operator:` for [`OPERATOR`], `checked:` for [`CHECKED`], `offline:` for [`OFFLINE`].
+/// `operator:` for [`OPERATOR`], `checked:` for [`CHECKED`], `offline:` for [`OFFLINE`], `reboots:` for
+/// [`REBOOTS`].
 pub fn saved_seeds() -> Vec<u64> {
     let lines = include_str!("../seeds.txt").lines();
     lines.filter_map(|line| parse_seed(line.split_whitespace().next()?)).collect()
@@ -139,6 +145,7 @@ pub fn parse_seed(word: &str) -> Option<u64> {
         Some(("operator", number)) => (OPERATOR, number),
         Some(("checked", number)) => (CHECKED, number),
         Some(("offline", number)) => (OFFLINE, number),
+        Some(("reboots", number)) => (REBOOTS, number),
         Some(_) => return None,
         None => (0, word),
     };

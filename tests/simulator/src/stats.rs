@@ -37,6 +37,8 @@ counts! {
     Exits "containers ended by themselves",
     OfflineRestarts "tasks restarted without a manager",
     OfflineWriters "of those, with a volume",
+    OfflineRestartsWithStandby "databases with a standby label restarted without a manager",
+    ManualTakeovers "takeovers by hand while the writer's host was off",
     TasksContinued "tasks that continued when their lost node returned",
     VolumesMounted "containers started on a volume",
     MountsChecked "of those, checked for the newest content",

@@ -5,7 +5,9 @@
 use super::restart::{delay, max_attempts};
 use crate::{Constraint, volumes::writes_remote_storage};
 use shoal_model::{
-    AssignedTask, TaskState, docker::TaskSpecRestartPolicyConditionEnum as Condition,
+    AssignedTask, TaskState,
+    bugs::{self, Bug},
+    docker::TaskSpecRestartPolicyConditionEnum as Condition,
 };
 use std::time::Duration;
 
@@ -77,7 +79,7 @@ pub fn restart_delay(ended: Ended<'_>) -> Result<Duration, Hindrance> {
     if !policy_allows(assigned, ending, restarts) {
         return Err(Hindrance::Policy);
     }
-    if ended.has_unfenced_standby {
+    if ended.has_unfenced_standby && !bugs::active(Bug::RestartDespiteStandby) {
         return Err(Hindrance::Standby);
     }
     if !belongs_here(assigned, ending) {

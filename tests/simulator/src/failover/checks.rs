@@ -26,7 +26,7 @@ impl Night {
 
     pub(super) fn check_end(&self) -> Result<(), Violation> {
         for takeover in PAIRS.values(&self.state).into_iter().filter_map(|pair| pair.takeover) {
-            let is_fresh = matches!(takeover.step, Step::Done { copied, .. } if takeover.began.since(copied) <= OLDEST);
+            let is_fresh = matches!(takeover.step, Step::Done { copied, .. } if takeover.by_hand || takeover.began.since(copied) <= OLDEST);
             ensure(is_fresh, "losses", "a takeover has not ended, or has used too old a copy")?;
         }
         let status = self.leader.as_ref().map(|leader| self.status(leader)).unwrap_or_default();

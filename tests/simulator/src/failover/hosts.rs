@@ -15,15 +15,17 @@ use std::{collections::BTreeMap, time::Duration};
 #[derive(Default)]
 pub(super) struct Host {
     /// Ticks until which it has no power, no link, and no path to the managers.
-    off_until: u64,
+    pub(super) off_until: u64,
     pub(super) cut_until: u64,
     pub(super) unled_until: u64,
-    node: StandbyNode,
+    pub(super) node: StandbyNode,
     lease: Duration,
     pub(super) volume: Option<VolumeCopy>,
     pub(super) copies: BTreeMap<PairId, StandbyCopy>,
     /// Whether the last assignment that it has heard of has the database.
     pub(super) has_task: bool,
+    /// Whether that task has ended with the power, and nothing has started it again.
+    pub(super) is_stopped: bool,
     /// The address that it was told to hold, and when.
     pub(super) order: Option<(Floating, Duration)>,
     pub(super) holds: bool,
@@ -47,6 +49,7 @@ impl Host {
         let has_lease = self.node.duties().leased.is_empty() || tick <= self.lease.as_secs() + 1;
         tick >= self.off_until
             && self.has_task
+            && !self.is_stopped
             && has_lease
             && self.volume.is_some_and(|it| !it.mark.superseded)
     }
@@ -75,6 +78,7 @@ impl Host {
         Report {
             ticket,
             leased: self.node.duties().leased.clone(),
+            with_standby: self.node.duties().with_standby(),
             copies: self.copies.clone(),
             ..Report::default()
         }
@@ -88,6 +92,7 @@ impl Night {
             self.hosts[host].follow(directions, self.rng.next(), now);
         }
         for host in 0..HOSTS {
+            self.restart_offline(host);
             self.keep(host);
             let answers = |other: &usize| {
                 *other != host

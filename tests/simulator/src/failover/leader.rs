@@ -21,7 +21,7 @@ const SELDOM: u64 = 5;
 /// What a leader has in memory.
 pub(super) struct Leader {
     heard: [u64; HOSTS],
-    standby: standby::Reports,
+    pub(super) standby: standby::Reports,
     addresses: floating::Reports,
     alerter: Alerter,
 }
@@ -71,6 +71,7 @@ impl Night {
         (leader.heard[index], node.status.state, node.grace) = (self.tick, NodeState::Ready, None);
         if self.rng.chance(300) {
             host.has_task = index == writer;
+            host.is_stopped = false;
             let due = generations::due_marks(&self.state, [VOLUME])
                 .into_iter()
                 .find(|it| it.node == node.id);

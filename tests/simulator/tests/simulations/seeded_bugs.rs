@@ -3,7 +3,9 @@
 use parking_lot::Mutex;
 use shoal_common::effort::short_or_long;
 use shoal_model::bugs::{Bug, with};
-use shoal_simulator::{FAILOVER, OPERATOR, Outcome, VOLUMES, report, simulate, simulate_many};
+use shoal_simulator::{
+    FAILOVER, OPERATOR, Outcome, REBOOTS, VOLUMES, report, simulate, simulate_many,
+};
 use std::{
     collections::BTreeSet,
     io::{Write as _, stderr},
@@ -59,7 +61,7 @@ const PROOFS: &[Proof] = &[
     Proof(Bug::OmitSecretsOnReconnect, &["secrets"], 60, 10),
     Proof(Bug::MoveNeedlessly, &["rebalance"], 60, 9),
     Proof(Bug::EndRotationEarly, &["certificates"], 60, 1),
-    Proof(Bug::DropRefusedChanges, &["overlooked"], 250, 46),
+    Proof(Bug::DropRefusedChanges, &["overlooked"], 250, 133),
     Proof(Bug::IgnoreNodeChanges, &["overlooked"], 60, 2),
     Proof(Bug::IgnoreMissedHeartbeats, &["liveness", "convergence"], 60, 2),
     Proof(Bug::StartBesideWriter, &["writers"], 60, VOLUMES | 1),
@@ -73,6 +75,7 @@ const PROOFS: &[Proof] = &[
     Proof(Bug::CountLeaseFromGrant, &["leases"], 60, FAILOVER | 1),
     Proof(Bug::TakeOverWithoutLease, &["leases"], 60, FAILOVER | 1),
     Proof(Bug::ReleaseOldWriter, &["leases"], 60, FAILOVER | 1),
+    Proof(Bug::RestartDespiteStandby, &["leases"], 60, REBOOTS | 1),
     Proof(Bug::KeepMovedAddress, &["holders"], 60, FAILOVER | 1),
     Proof(Bug::FollowReplacedContent, &["copies"], 60, OPERATOR | 11),
     Proof(Bug::DropProtection, &["protection"], 60, OPERATOR | 1),
@@ -86,7 +89,7 @@ fn find(Proof(bug, invariants, budget, recorded): &Proof) -> Option<Outcome> {
     let is_due = |outcome: &Outcome| {
         outcome.violation.as_ref().is_some_and(|found| invariants.contains(&found.invariant))
     };
-    let run = |seed: u64| simulate(seed | (recorded & (VOLUMES | FAILOVER | OPERATOR)), false);
+    let run = |seed: u64| simulate(seed | (recorded & (VOLUMES | REBOOTS | OPERATOR)), false);
     with(*bug, || {
         let recorded = short_or_long(Some(*recorded), None).map(run).filter(is_due);
         recorded.or_else(|| (1..=*budget).map(run).find(|outcome| outcome.violation.is_some()))

@@ -1,7 +1,8 @@
 //! Runs the saved seeds, and others.
 use shoal_common::effort::short_or_long;
 use shoal_simulator::{
-    CHECKED, Campaign, FAILOVER, OFFLINE, OPERATOR, VOLUMES, report, saved_seeds, simulate_many,
+    CHECKED, Campaign, FAILOVER, OFFLINE, OPERATOR, REBOOTS, VOLUMES, report, saved_seeds,
+    simulate_many,
 };
 use std::collections::BTreeSet;
 
@@ -34,8 +35,9 @@ fn saved_and_other_seeds_find_nothing_and_everything_happens_in_them() {
     let first: u64 = given.unwrap_or(FIRST);
     println!("seeds from {first}; SHOAL_SEED takes others");
     let other = simulate_many(
-        (first..first + new)
-            .flat_map(|n| [n, n | VOLUMES, n | FAILOVER, n | OPERATOR, n | CHECKED, n | OFFLINE]),
+        (first..first + new).flat_map(|n| {
+            [n, n | VOLUMES, n | FAILOVER, n | OPERATOR, n | CHECKED, n | OFFLINE, n | REBOOTS]
+        }),
         THREADS,
         3,
         |_| true,
