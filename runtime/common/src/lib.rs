@@ -1,8 +1,8 @@
 //! Functions for all other crates: replacing whole files, texts of errors with their causes,
 //! durations, sizes, booleans, short ids, clean paths, the keys that detach a client from a terminal,
 //! tasks that panic or fail again and again, verifiers for TLS, deleting deep directories,
-//! messages about huge values, the table of mounts, JSON state files, back-off, the round trip and
-//! congestion control of TCP connections, and HTTP/1 on an open stream.
+//! messages about huge values, the table of mounts, JSON state files, back-off, the progress and
+//! resumption of transfers, the round trip and congestion control of TCP connections, and HTTP/1 on an open stream.
 
 mod backoff;
 mod booleans;
@@ -37,6 +37,7 @@ mod ticks;
 mod timers;
 #[cfg(feature = "tls")]
 pub mod tls;
+pub mod transfers;
 mod trees;
 mod yaml;
 
@@ -59,7 +60,7 @@ pub use round_trip::round_trip;
 pub use shoal_boxed::boxed;
 #[cfg(target_os = "linux")]
 pub use signals::without_signals;
-pub use sizes::parse_size;
+pub use sizes::{DECIMAL_UNITS, parse_size, scaled_size};
 pub use supervised::supervised;
 pub use tasks::{Boxed, Work, boxed, spawn, spawn_blocking, spawn_to_end};
 pub use ticks::{align_ticks, next_tick, tick};

@@ -4,6 +4,7 @@ use chrono::{DateTime, Utc};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use shoal_common::short_id;
+use shoal_common::{DECIMAL_UNITS, scaled_size};
 use std::time::Duration;
 
 pub(crate) use shoal_model::pointers::{at, list, number};
@@ -50,41 +51,22 @@ pub(crate) fn image(name: &str) -> &str {
     }
 }
 
-/// Units of 1,000 bytes and its powers.
-const DECIMAL: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
 /// Units of 1,024 bytes and its powers.
 const BINARY: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
 /// Bytes with up to 3 digits and a decimal unit: `1.23MB`.
 pub(crate) fn size(bytes: i64) -> String {
-    scaled(bytes, 1000.0, DECIMAL, 3)
+    scaled_size(bytes, 1000.0, DECIMAL_UNITS, 3)
 }
 
 /// Bytes with up to 4 digits and a decimal unit, as Docker shows totals: `52.43MB`.
 pub(crate) fn total_size(bytes: i64) -> String {
-    scaled(bytes, 1000.0, DECIMAL, 4)
+    scaled_size(bytes, 1000.0, DECIMAL_UNITS, 4)
 }
 
 /// Bytes with up to 4 digits and a binary unit: `3.842GiB`.
 pub(crate) fn binary_size(bytes: i64) -> String {
-    scaled(bytes, 1024.0, BINARY, 4)
-}
-
-/// Bytes in the largest unit that there is at least one of.
-fn scaled(bytes: i64, factor: f64, units: [&str; 6], digits: usize) -> String {
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value >= factor && unit + 1 < units.len() {
-        value /= factor;
-        unit += 1;
-    }
-    let whole = value.trunc().to_string().len();
-    let text = format!("{value:.*}", digits.saturating_sub(whole));
-    let text = match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.'),
-        false => &text,
-    };
-    format!("{text}{}", units[unit])
+    scaled_size(bytes, 1024.0, BINARY, 4)
 }
 
 /// Splits a text at its commas. A field in double quotes may contain some.
