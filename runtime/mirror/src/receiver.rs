@@ -3,7 +3,7 @@
 use crate::{
     Digests,
     attributes::Subject,
-    step::Step,
+    step::{Encoded, Step, damaged, take_step},
     tree::{at, check_depth, disk_usage, kind, look, open_directory, path_in},
 };
 use rustix::{
@@ -87,15 +87,12 @@ impl Receiver {
             return Err(Errno::NOSPC.into());
         }
         let mut run = Run::default();
-        while !batch.is_empty() {
-            let (step, bytes);
-            (step, batch) = postcard::take_from_bytes(batch).map_err(|_| damaged())?;
+        while let Some(Encoded { step, data: bytes, .. }) = take_step(&mut batch)? {
             let Step::Write { offset, length, digest } = step else {
                 self.write(&mut run)?;
                 self.step(step)?;
                 continue;
             };
-            (bytes, batch) = batch.split_at_checked(length as usize).ok_or_else(damaged)?;
             if bytes.is_empty() || self.digests.of(bytes) != digest {
                 return Err(damaged());
             }
@@ -151,7 +148,7 @@ impl Receiver {
             }
             Step::Remove(name) => remove(here, name)?,
             Step::Open { name, is_new } => self.open = Some(open(here, name, is_new)?),
-            Step::Write { .. } => return Err(damaged()),
+            Step::Write { .. } | Step::Reuse { .. } => return Err(damaged()),
             Step::Hole { offset, length } => {
                 let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
                 fallocate(self.file()?, punch, offset, length)?;
@@ -221,10 +218,6 @@ fn remove(here: &File, name: &[u8]) -> io::Result<()> {
         Err(Errno::ISDIR) => shoal_common::remove_tree(&path_in(here, name)),
         Err(error) => Err(error.into()),
     }
-}
-
-fn damaged() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "the received data is corrupted")
 }
 
 pub(crate) fn free_space(directory: &File) -> io::Result<u64> {

@@ -4,7 +4,7 @@
 //! each, and the round's note makes them count. Then each is applied, synced and deleted in turn. A
 //! pass can be applied again after a crash, as long as no later one has begun.
 
-use crate::{Digests, Receiver, Spool, receiver::free_space};
+use crate::{Digests, Receiver, Salvage, Spool, receiver::free_space};
 use rustix::{fs::syncfs, io::Errno};
 use shoal_common::{Durability, replace_file, unless_missing};
 use std::{
@@ -34,6 +34,14 @@ pub struct Intake<'a> {
     pass: Option<Sink>,
     passes: usize,
     bytes: u64,
+}
+
+/// A pass in the journal. They sort in the order in which they were sent.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PassFile {
+    number: usize,
+    copy: usize,
+    path: PathBuf,
 }
 
 enum Sink {
@@ -79,13 +87,9 @@ impl Replica {
         if !journal.join(NOTE).try_exists()? {
             return Ok(false);
         }
-        let files = fs::read_dir(&journal)?.collect::<io::Result<Vec<_>>>()?;
-        let passes = files.iter().filter_map(|file| {
-            let name = file.file_name();
-            let (pass, copy) = name.to_str()?.split_once('-')?;
-            Some((pass.parse::<usize>().ok()?, copy.parse::<usize>().ok()?, file.path()))
-        });
-        let Some((_, copy, path)) = passes.min() else { return Ok(false) };
+        let Some(PassFile { copy, path, .. }) = self.passes()?.into_iter().min() else {
+            return Ok(false);
+        };
         let digests: Vec<Digests> =
             postcard::from_bytes(&fs::read(journal.join(DIGESTS))?).map_err(io::Error::other)?;
         let (mut receiver, mut is_complete) = (self.receiver(copy, &digests)?, false);
@@ -101,6 +105,43 @@ impl Replica {
         receiver.sync()?;
         fs::remove_file(path)?;
         File::open(journal)?.sync_all().map(|()| true)
+    }
+
+    fn passes(&self) -> io::Result<Vec<PassFile>> {
+        let files = fs::read_dir(self.journal())?.collect::<io::Result<Vec<_>>>()?;
+        let passes = files.iter().filter_map(|file| {
+            let name = file.file_name();
+            let (number, copy) = name.to_str()?.split_once('-')?;
+            Some(PassFile {
+                number: number.parse().ok()?,
+                copy: copy.parse().ok()?,
+                path: file.path(),
+            })
+        });
+        Ok(passes.collect())
+    }
+
+    /// Adds the blocks that an incomplete round has for this copy to `salvage`. Call it before
+    /// [`Self::settle`] deletes that round.
+    ///
+    /// # Errors
+    /// If the disk fails or is full.
+    pub fn salvage(&self, copy: usize, salvage: &mut Salvage) -> io::Result<()> {
+        if !self.journal().try_exists()? || self.journal().join(NOTE).try_exists()? {
+            return Ok(());
+        }
+        for pass in self.passes()?.into_iter().filter(|pass| pass.copy == copy) {
+            match Spool(File::open(pass.path)?).replay(&mut |batch| salvage.add(&batch)) {
+                // A crash leaves the end of a pass truncated or damaged.
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::UnexpectedEof | ErrorKind::InvalidData
+                    ) => {}
+                replayed => replayed?,
+            }
+        }
+        Ok(())
     }
 
     /// Gives up a round that cannot be applied. The copies count for nothing until the next one.

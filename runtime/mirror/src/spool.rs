@@ -42,11 +42,17 @@ impl Spool {
     /// Those of reading, and those of `send`.
     pub fn replay(mut self, send: &mut dyn FnMut(Vec<u8>) -> io::Result<()>) -> io::Result<()> {
         self.0.rewind()?;
+        let size = self.0.metadata()?.len();
         let mut file = BufReader::new(self.0);
         while !file.fill_buf()?.is_empty() {
             let mut length = [0; 4];
             file.read_exact(&mut length)?;
-            let mut batch = vec![0; u32::from_le_bytes(length) as usize];
+            let length = u64::from(u32::from_le_bytes(length));
+            // A crash may have left any length in a file that was not synced.
+            if length > size {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let mut batch = vec![0; length as usize];
             file.read_exact(&mut batch)?;
             send(batch)?;
         }

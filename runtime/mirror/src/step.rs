@@ -3,6 +3,7 @@
 
 use crate::attributes::Attributes;
 use serde::{Deserialize, Serialize};
+use std::io;
 
 /// A step in the receiver's present directory, or in its open file.
 #[derive(Serialize, Deserialize)]
@@ -46,4 +47,55 @@ pub(crate) enum Step<'a> {
     },
     /// The pass has dealt with this much of the original's disk space, bytes.
     Reached(u64),
+    /// A `Write` without its bytes, which the receiver has [salvaged](crate::Salvage). Only a receiver
+    /// that has listed the digest gets this step, and no journal contains it.
+    Reuse {
+        offset: u64,
+        length: u32,
+        digest: [u8; 16],
+    },
+}
+
+/// A step as it is in a batch.
+pub(crate) struct Encoded<'a> {
+    pub(crate) step: Step<'a>,
+    /// The bytes that follow a `Write`.
+    pub(crate) data: &'a [u8],
+    /// The step's encoding, with those bytes.
+    pub(crate) whole: &'a [u8],
+}
+
+/// Takes the first step off a batch. `None` at the batch's end.
+pub(crate) fn take_step<'a>(batch: &mut &'a [u8]) -> io::Result<Option<Encoded<'a>>> {
+    let all = *batch;
+    if all.is_empty() {
+        return Ok(None);
+    }
+    let (step, rest) = postcard::take_from_bytes(all).map_err(|_| damaged())?;
+    let length = match step {
+        Step::Write { length, .. } => length as usize,
+        _ => 0,
+    };
+    let (data, rest) = rest.split_at_checked(length).ok_or_else(damaged)?;
+    *batch = rest;
+    Ok(Some(Encoded { step, data, whole: &all[..all.len() - rest.len()] }))
+}
+
+/// The part of the original's [`disk_usage`](crate::disk_usage) that a pass has dealt with after this
+/// batch, bytes.
+///
+/// # Errors
+/// If the batch is damaged.
+pub fn reached(mut batch: &[u8]) -> io::Result<u64> {
+    let mut reached = 0;
+    while let Some(encoded) = take_step(&mut batch)? {
+        if let Step::Reached(bytes) = encoded.step {
+            reached = bytes;
+        }
+    }
+    Ok(reached)
+}
+
+pub(crate) fn damaged() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the received data is corrupted")
 }

@@ -1,4 +1,5 @@
 pub(crate) mod rounds;
+mod salvage;
 
 use crate::{Digests, Pass, Receiver, Sender, disk_usage, inventory, step::Step};
 use rand::{Rng, SeedableRng, rngs::StdRng};
