@@ -5,6 +5,7 @@ pub use labels::PolicyError;
 
 use crate::{AssignedTask, RecordKind, Timestamp};
 use serde::{Deserialize, Serialize};
+use shoal_common::transfers::Transferred;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
@@ -151,6 +152,8 @@ pub struct Report {
     pub contents: Option<BTreeMap<String, Option<ContentId>>>,
     /// When its daemon started. `None` from 0.4.0.
     pub started: Option<Timestamp>,
+    /// The long rounds that it is sending as a writer. Empty from 0.5.0.
+    pub sending: BTreeMap<PairId, Transferred>,
 }
 
 /// Identifies the directory with a volume's files. Writes keep it. A restore, a move and a new volume of
@@ -256,6 +259,9 @@ pub struct StandbyStatus {
     pub pause: f64,
     /// Bytes that it has sent.
     pub bytes: u64,
+    /// The progress of a long round that is being sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<Transferred>,
     /// Why the last round has failed, or the installation.
     pub error: String,
 }

@@ -50,6 +50,8 @@ pub fn statuses(state: &State, reports: &Reports, now: Timestamp) -> Vec<Standby
             leased: is_leased(reports, &pair),
             pause: round.map_or(0.0, |round| round.pause.as_secs_f64()),
             bytes: round.map_or(0, |round| round.bytes),
+            transfer: super::report_of(reports, &pair.writer)
+                .and_then(|report| report.sending.get(&pair.id).copied()),
             error: error_of(reports, &pair).unwrap_or_default().to_owned(),
             volumes: pair.volumes,
         }

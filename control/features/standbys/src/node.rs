@@ -4,14 +4,17 @@
 //! on the writer. They end with their duty. The daemon runs [`Standbys::run`].
 mod keeper;
 mod link;
+mod progress;
 mod renewal;
 mod rounds;
+mod salvages;
 
 pub use renewal::renew_saved_leases;
 
 use keeper::{Keeper, Purpose};
 use link::{Link, Outgoing, Word};
 use parking_lot::Mutex;
+use progress::Progress;
 use shoal_common::{
     Boxed, Durability, JsonFile, OnDamage, boxed, next_tick, replace_file, spawn_blocking, tick,
 };
@@ -51,12 +54,17 @@ struct Standbys {
     node: Mutex<StandbyNode>,
     /// Held while directions are followed, so that they take effect in the order of their tickets.
     keepers: Mutex<BTreeMap<PairId, Keeper>>,
-    /// Dropping one ends the rounds that this node sends.
-    senders: Mutex<BTreeMap<PairId, DropGuard>>,
+    senders: Mutex<BTreeMap<PairId, Sending>>,
     tasks: Mutex<Vec<AssignedTask>>,
     /// Wakes the idle loops after the node has followed directions.
     directed: watch::Sender<()>,
     started: Timestamp,
+}
+
+/// The rounds that this node sends for a pair. Dropping this ends them.
+struct Sending {
+    progress: Progress,
+    _end: DropGuard,
 }
 
 impl Standbys {
@@ -173,6 +181,9 @@ impl Standbys {
         }
         let content = |name: &String| (name.clone(), content_id(self.runtime.volumes(), name));
         report.contents = Some(directions.inquired.iter().map(content).collect());
+        for (id, sending) in &*self.senders.lock() {
+            report.sending.extend(sending.progress.read().map(|transferred| (*id, transferred)));
+        }
         report.started = Some(self.started);
         let node = self.node.lock();
         let duties = node.duties();
@@ -310,8 +321,12 @@ impl Standby for StandbyService {
             return Err(Status::unavailable("the leader has not told the writer of this standby"));
         }
         let (ended, (outgoing, pieces)) = (CancellationToken::new(), Outgoing::new());
-        own.senders.lock().insert(id, ended.clone().drop_guard());
-        spawn_blocking(move || rounds::send(&own, id, Link { outgoing, incoming, ended }));
+        let progress = Progress::default();
+        let sending = Sending { progress: progress.clone(), _end: ended.clone().drop_guard() };
+        own.senders.lock().insert(id, sending);
+        spawn_blocking(move || {
+            rounds::send(&own, id, Link { outgoing, incoming, ended }, progress)
+        });
         Ok(Response::new(pieces))
     }
 }

@@ -38,6 +38,9 @@ pub struct Description {
     pub digests: Digests,
     /// `None` from 0.4.0.
     pub content: Option<ContentId>,
+    /// Whether a standby may list the blocks that it has salvaged. Not from 0.5.0.
+    #[serde(default)]
+    pub accepts_salvage: bool,
 }
 
 impl Description {
@@ -47,7 +50,13 @@ impl Description {
         let size = disk_usage(&volumes.content(name).map_err(refused)?);
         let size = size.map_err(|error| refused(format!("cannot read {name}: {error}")))?;
         let content = crate::contents::content_id(volumes, name);
-        Ok(Description { size, labels, digests: Digests::for_size(size), content })
+        Ok(Description {
+            size,
+            labels,
+            digests: Digests::for_size(size),
+            content,
+            accepts_salvage: true,
+        })
     }
 }
 

@@ -45,7 +45,11 @@ fn standby(pair: &StandbyStatus) -> String {
     let age = pair.age.map(|age| durations::go((age as i64).saturating_mul(1_000_000_000)));
     let age = age.map_or("no complete copy".to_owned(), |age| format!("{age} old"));
     let step = if ["fencing", "installing"].contains(&&*pair.state) { ", taking over" } else { "" };
-    format!("{} ({age}{step})", pair.standby)
+    let sync = match pair.transfer {
+        Some(transfer) => format!("; syncing: {transfer}"),
+        None => String::new(),
+    };
+    format!("{} ({age}{step}{sync})", pair.standby)
 }
 
 pub(crate) async fn choose(client: &Client, volume: &str, node: &str) -> CliResult<()> {

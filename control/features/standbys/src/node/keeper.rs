@@ -1,5 +1,8 @@
 //! The standby's work on one copy, in `volumes/.standby/PAIR/`. One thread at a time has it.
-use super::link::{self, Link, Received, Word, unexpected, wait};
+use super::{
+    link::{self, Link, Received, Word, unexpected, wait},
+    salvages::Salvages,
+};
 use parking_lot::Mutex;
 use shoal_common::spawn_blocking;
 use shoal_containers::Runtime;
@@ -135,9 +138,10 @@ struct Work {
 impl Work {
     fn run(&self, purpose: &Purpose) {
         let (mut pause, mut failing_since, mut last) = (RETRY, Instant::now(), None);
+        let mut salvages = Salvages::default();
         while !self.ended.is_cancelled() {
             let attempt = match purpose {
-                Purpose::Follow(source) => self.follow(source),
+                Purpose::Follow(source) => self.follow(source, &mut salvages),
                 Purpose::Install(generations) => self.install(generations),
                 Purpose::Retire => self.retire(),
                 Purpose::Discard => self.discard(),
@@ -149,6 +153,10 @@ impl Work {
                 (pause, failing_since) = (RETRY, Instant::now());
             }
             let is_lasting = status.code() == Code::FailedPrecondition;
+            if is_lasting {
+                // The disk may be full, or a salvaged block damaged.
+                salvages.clear();
+            }
             if (is_lasting || failing_since.elapsed() > PATIENCE) && !self.ended.is_cancelled() {
                 let error = shoal_common::shortened(status.message());
                 if std::mem::replace(&mut self.progress.lock().error, error.clone()) != error {
@@ -175,7 +183,7 @@ impl Work {
         Replica::new(directory(&self.runtime, self.id), contents.collect())
     }
 
-    fn follow(&self, source: &Source) -> Result<(), Status> {
+    fn follow(&self, source: &Source, salvages: &mut Salvages) -> Result<(), Status> {
         let mut link = wait(&self.ended, async {
             let certificate = self.member.certificate();
             let writer = link::connect(
@@ -189,10 +197,14 @@ impl Work {
             Link::open(writer, self.id, self.ended.clone()).await
         })?;
         let replica = self.replica(source.volumes.len());
-        let digests = self.resume(&mut link, &replica, &source.volumes)?;
+        let digests = self.resume(&mut link, &replica, &source.volumes, salvages)?;
         loop {
-            let received = receive(&mut link, &replica, &digests, source);
-            // After a failure this frees the room of the incomplete round.
+            let received = receive(&mut link, &replica, &digests, source, salvages);
+            if received.as_ref().is_err_and(|status| status.code() != Code::FailedPrecondition) {
+                // The next connection salvages the incomplete round.
+                return received;
+            }
+            // After a lasting failure this frees the room of the incomplete round.
             received.and(replica.settle().map_err(unwritable))?;
             self.progress.lock().error.clear();
             tracing::debug!(volumes = ?source.volumes, "applied a sync");
@@ -206,6 +218,7 @@ impl Work {
         link: &mut Link,
         replica: &Replica,
         names: &[String],
+        salvages: &mut Salvages,
     ) -> Result<Vec<Digests>, Status> {
         let all = match link.receive()? {
             Received::Word(Word::Volumes(all)) if all.len() == names.len() => all,
@@ -223,6 +236,7 @@ impl Work {
             self.retire()?;
         }
         fs::create_dir_all(directory(&self.runtime, self.id)).map_err(unwritable)?;
+        salvages.collect(replica, &directory(&self.runtime, self.id), &all);
         let settled = replica.settle().or_else(|error| match error.kind() {
             io::ErrorKind::StorageFull => Err(error),
             // Only the writer, which has just answered, can mend a round that cannot be applied.
@@ -244,6 +258,7 @@ impl Work {
             listed
                 .chunks(INVENTORY_PART)
                 .try_for_each(|part| link.send_data(index, part.to_vec()))?;
+            salvages.announce(index, link)?;
             link.say(&Word::End)?;
         }
         Ok(all.into_iter().map(|one| one.digests).collect())
@@ -318,16 +333,22 @@ fn receive(
     replica: &Replica,
     digests: &[Digests],
     source: &Source,
+    salvages: &mut Salvages,
 ) -> Result<(), Status> {
     let mut intake = replica.begin(digests).map_err(unwritable)?;
     let round = loop {
         match link.receive()? {
-            Received::Data(volume, batch) => intake.push(volume, &batch).map_err(unwritable)?,
+            Received::Data(volume, batch) => {
+                let batch = salvages.restore(volume, batch).map_err(unwritable)?;
+                intake.push(volume, &batch).map_err(unwritable)?;
+            }
             Received::Word(Word::End) => intake.end_pass().map_err(unwritable)?,
             Received::Word(Word::Commit(round)) => break round,
             Received::Word(_) => return Err(unexpected()),
         }
     };
+    // Applying the round needs their room.
+    salvages.clear();
     // A writer whose clock is ahead must not make the copy look younger than it is.
     let time = round.time.min(Timestamp::from(SystemTime::now()));
     if round.contents.len().max(round.sizes.len()) > source.volumes.len() {

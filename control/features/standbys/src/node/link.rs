@@ -4,6 +4,7 @@
 //! standby: Pair           inventories, each with an End                           Applied
 //! writer:       Volumes                                  passes, each with an End, Commit         …
 //! ```
+//! Before its `End`, an inventory may have `Salvaged` and the blocks that arrived of interrupted rounds.
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt as _, unfold};
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,8 @@ pub(super) enum Word {
     End,
     Commit(Round),
     Applied,
+    /// Only to a writer that accepts it.
+    Salvaged,
 }
 
 pub(super) enum Received {

@@ -3,10 +3,11 @@
 use super::{
     Standbys,
     link::{Link, Received, Word, lost, unexpected},
+    progress::Progress,
 };
 use shoal_containers::{Held, Runtime, uptime};
 use shoal_labels::STANDBY_PAUSE;
-use shoal_mirror::{Clones, Pass, Sender, Spool, disk_usage};
+use shoal_mirror::{Clones, Pass, Salvaged, Sender, Spool, disk_usage};
 use shoal_model::standby::{ContentId, Pair, PairId, Round};
 use shoal_volume_copies::{Description, MAX_INVENTORY, content_id, note_round, refused, writers};
 use std::{
@@ -23,10 +24,20 @@ const MAX_LIVE_PASSES: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sends rounds until the duty or the link ends. An error goes to the standby, which reports it.
-pub(super) fn send(own: &Standbys, id: PairId, link: Link) {
+pub(super) fn send(own: &Standbys, id: PairId, link: Link, progress: Progress) {
     let _span = tracing::debug_span!("standby_send", pair = id).entered();
-    let mut rounds = Rounds { own, id, link, senders: Vec::new(), contents: Vec::new(), bytes: 0 };
+    let mut rounds = Rounds {
+        own,
+        id,
+        link,
+        progress,
+        senders: Vec::new(),
+        salvaged: Vec::new(),
+        contents: Vec::new(),
+        bytes: 0,
+    };
     let Err(status) = rounds.run();
+    rounds.progress.clear();
     tracing::debug!(reason = status.message(), "stopped syncing to the standby");
     // The standby may have left.
     let _ = rounds.link.send(Err(status));
@@ -36,7 +47,10 @@ struct Rounds<'a> {
     own: &'a Standbys,
     id: PairId,
     link: Link,
+    progress: Progress,
     senders: Vec<Sender>,
+    /// For each volume, until the connection's first round is complete.
+    salvaged: Vec<Salvaged>,
     /// What the standby has agreed to follow.
     contents: Vec<ContentId>,
     bytes: u64,
@@ -66,6 +80,7 @@ impl Rounds<'_> {
             let (began, pair) = (Instant::now(), self.pair()?);
             let mut was_written = !writers_of(runtime, &pair).is_empty();
             self.round(&pair)?;
+            self.progress.clear();
             // A task that stops gets a last round, and a new lease needs one as its proof.
             loop {
                 self.link.idle(POLL_INTERVAL)?;
@@ -90,17 +105,21 @@ impl Rounds<'_> {
         self.link.say(&Word::Volumes(all.clone()))?;
         for (name, Description { digests, .. }) in names.iter().zip(all) {
             let mut inventory = Vec::new();
+            let mut salvaged = Vec::new();
+            let mut list = &mut inventory;
             loop {
                 match self.link.receive()? {
-                    Received::Data(_, part) if inventory.len() < MAX_INVENTORY => {
-                        inventory.extend_from_slice(&part)
+                    Received::Data(_, part) if list.len() < MAX_INVENTORY => {
+                        list.extend_from_slice(&part)
                     }
+                    Received::Word(Word::Salvaged) => list = &mut salvaged,
                     Received::Word(Word::End) => break,
                     _ => return Err(unexpected()),
                 }
             }
             let content = volumes.content(name).map_err(refused)?;
             self.senders.push(Sender::resume(&content, digests, &inventory).map_err(refused)?);
+            self.salvaged.push(Salvaged::new(&salvaged));
         }
         Ok(())
     }
@@ -113,9 +132,7 @@ impl Rounds<'_> {
         self.bytes = 0;
         for _ in 0..MAX_LIVE_PASSES {
             let began = Instant::now();
-            for volume in 0..self.senders.len() {
-                self.pass(volume, |sender, send| sender.pass(Pass::Live, send))?;
-            }
+            self.live_pass(pair)?;
             if began.elapsed() < SHORT_PASS {
                 break;
             }
@@ -137,11 +154,31 @@ impl Rounds<'_> {
             note_round(volumes, first, round.time).map_err(unreadable)?;
         }
         let contents = self.same_contents(pair)?;
+        // The standby drops its salvaged blocks with the commit.
+        self.salvaged.fill_with(Salvaged::default);
         tracing::debug!(volumes = ?pair.volumes, bytes = self.bytes, frozen = ?round.pause, "sent a sync");
         self.link.say(&Word::Commit(Round { bytes: self.bytes, contents, sizes, ..round }))?;
         matches!(self.link.receive()?, Received::Word(Word::Applied))
             .then_some(())
             .ok_or_else(unexpected)
+    }
+
+    /// One pass over all volumes beside the running containers.
+    fn live_pass(&mut self, pair: &Pair) -> Result<(), Status> {
+        let volumes = self.own.runtime.volumes();
+        let directories = pair.volumes.iter().map(|name| volumes.content(name).map_err(refused));
+        let mut progress = self.progress.begin_pass(directories.collect::<Result<_, _>>()?);
+        for volume in 0..self.senders.len() {
+            self.pass(volume, |sender, send| {
+                sender.pass(Pass::Live, &mut |batch| {
+                    if let Err(error) = progress.count(volume, &batch) {
+                        tracing::debug!(%error, "cannot tell how far the sync is");
+                    }
+                    send(batch)
+                })
+            })?;
+        }
+        Ok(())
     }
 
     /// After a restore the standby has to connect again, and then sets its copy aside.
@@ -159,6 +196,7 @@ impl Rounds<'_> {
         make: impl FnOnce(&mut Sender, &mut dyn FnMut(Vec<u8>) -> io::Result<()>) -> io::Result<()>,
     ) -> Result<(), Status> {
         let mut send = |batch: Vec<u8>| {
+            let batch = self.salvaged[volume].shorten(batch)?;
             self.bytes += batch.len() as u64;
             self.link.send_data(volume, batch).map_err(io::Error::other)
         };
