@@ -7,6 +7,7 @@ pub use parts::{Captured, Installed, MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES, 
 
 use crate::{Content, RecordKind, Timestamp};
 use serde::{Deserialize, Serialize};
+use shoal_common::transfers::Transferred;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One record with an empty key, while backups are enabled.
@@ -249,6 +250,9 @@ pub struct SeriesStatus {
     pub set: String,
     /// What has been done.
     pub history: History,
+    /// The progress of a backup that is running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<Transferred>,
 }
 
 /// A snapshot in the repository.

@@ -28,6 +28,7 @@ pub fn overview(state: &State, now: Timestamp) -> BackupOverview {
         set: one.set(),
         name: one.name,
         history: one.history,
+        transfer: None,
     };
     let all = series(state, &settings);
     let lacks = lacks(state, &all).into_iter();

@@ -5,6 +5,7 @@ mod node_set;
 mod restore;
 mod save;
 mod state;
+mod upload;
 mod work;
 
 use parking_lot::Mutex;
@@ -21,8 +22,13 @@ use shoal_model::{
         BackupCall, BackupOverview, Enable, HISTORIES, IMAGES, Job, JobStatus, SETTINGS, is_named,
     },
 };
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio_util::sync::CancellationToken;
+use upload::Upload;
 use work::{Failure, Runner, Shown};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -53,6 +59,8 @@ struct Backups {
     jobs: Mutex<VecDeque<Shown>>,
     /// The cluster's highest sequence number in the repository, once this leader has read it.
     sequence: Mutex<Option<i64>>,
+    /// The snapshot that is being written.
+    upload: Mutex<Weak<Upload>>,
 }
 
 #[boxed]
@@ -106,8 +114,13 @@ impl Backups {
         manager: &Manager,
         call: BackupCall,
     ) -> Result<String, ControlError> {
-        let overview =
-            || json!(manager.store().read(|state| backups::overview(state, clock::now())));
+        let overview = || {
+            let mut overview = manager.store().read(|state| backups::overview(state, clock::now()));
+            if let Some(upload) = self.upload.lock().upgrade() {
+                upload.show_in(&mut overview);
+            }
+            json!(overview)
+        };
         let response = match call {
             BackupCall::List => overview(),
             BackupCall::Enable(change) => {

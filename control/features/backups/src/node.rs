@@ -1,71 +1,38 @@
 //! The copies that this node holds while the leader saves or restores all data of a task. Not part
 //! of Docker's API.
 //!
-//! A set lives as long as the response that opened it, so a leader that dies leaves nothing behind.
+//! A set lives as long as the response that opened it, so a leader that dies leaves nothing behind. A
+//! resumable set also survives an outage, after which a download continues where it stopped.
+mod rest;
+mod sets;
+
 use axum::{
     body::Body,
     extract::{Path, State},
     response::IntoResponse,
 };
 use futures_util::{StreamExt as _, stream};
-use parking_lot::Mutex;
+use rest::{Received, Rest};
 use serde_json::json;
+use sets::{Lifetime, Sets};
 use shoal_api::{
     ApiContext,
     feature::{Answer, ApiError, Params, ok, read_bytes, send, unpack},
 };
-use shoal_common::spawn_blocking;
 use shoal_images::{in_own_thread, pack_exactly, unpack_exactly};
-use shoal_model::backups::Place;
+use shoal_model::backups::{Captured, Place};
 use shoal_volumes::Incoming;
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 /// An empty line is sent this often, which shows whether the leader is still there.
 const HEARTBEAT: Duration = Duration::from_secs(2);
-/// Further sets and parts are rejected.
-const MAX_SETS: usize = 32;
+/// Further parts are rejected.
 const MAX_PARTS: usize = 1_024;
 
-type Parts = BTreeMap<usize, Arc<Incoming>>;
-
-static SETS: Mutex<BTreeMap<String, Parts>> = Mutex::new(BTreeMap::new());
-
-/// Deletes the set of this name when dropped.
-struct OpenSet(String);
-
-impl OpenSet {
-    fn new(name: String) -> Result<OpenSet, ApiError> {
-        let mut sets = SETS.lock();
-        if sets.len() >= MAX_SETS || sets.contains_key(&name) {
-            return Err(ApiError::conflict("too many backups and restores run on this node"));
-        }
-        sets.insert(name.clone(), Parts::new());
-        Ok(OpenSet(name))
-    }
-}
-
-impl Drop for OpenSet {
-    fn drop(&mut self) {
-        let parts = SETS.lock().remove(&self.0);
-        spawn_blocking(move || drop(parts));
-    }
-}
-
-fn gone() -> ApiError {
-    ApiError::not_found("the node no longer has its temporary copy: try again")
-}
+static SETS: Sets<Incoming> = Sets::new();
 
 fn failed(error: impl ToString) -> ApiError {
     ApiError::conflict(error.to_string())
-}
-
-fn part(set: &str, index: usize) -> Result<Arc<Incoming>, ApiError> {
-    SETS.lock().get(set).and_then(|parts| parts.get(&index).cloned()).ok_or_else(gone)
-}
-
-fn add_part(set: &str, index: usize, copy: Incoming) -> Result<(), ApiError> {
-    SETS.lock().get_mut(set).ok_or_else(gone)?.insert(index, Arc::new(copy));
-    Ok(())
 }
 
 fn index(params: &Params) -> Result<usize, ApiError> {
@@ -87,7 +54,9 @@ pub(crate) async fn open(
 ) -> Answer {
     let known = params.number("sequence")?;
     let places = places(body).await?;
-    let set = OpenSet::new(name.clone())?;
+    let is_resumable = params.flag("resumable");
+    let lifetime = if is_resumable { Lifetime::Resumable } else { Lifetime::WhileUsed };
+    let set = SETS.open(&name, lifetime)?;
     let first = in_own_thread(move || {
         let _span = tracing::debug_span!("backup_capture", set = %name).entered();
         tracing::debug!(?places, "copying the data of a task");
@@ -96,8 +65,8 @@ pub(crate) async fn open(
         let mut reports = Vec::new();
         for (index, capture) in captures.into_iter().enumerate() {
             tracing::debug!(part = index, error = ?capture.report.error, "finished a part");
-            capture.copy.map_or(Ok(()), |copy| add_part(&name, index, copy))?;
-            reports.push(capture.report);
+            capture.copy.map_or(Ok(()), |copy| SETS.add_part(&name, index, copy))?;
+            reports.push(Captured { is_resumable, ..capture.report });
         }
         Ok::<_, ApiError>(format!("{}\n", json!(reports)))
     });
@@ -110,9 +79,28 @@ pub(crate) async fn open(
     Ok(Body::from_stream(lines).into_response())
 }
 
+/// Sends the archive of a part. With `from`, it leaves out so many bytes, whose CRC-32 is `crc`.
 pub(crate) async fn download(Path(name): Path<String>, params: Params) -> Answer {
-    let copy = part(&name, index(&params)?)?;
-    send(move |out| pack_exactly(&copy.data(), out).map_err(failed)).await
+    let set = SETS.hold(&name)?;
+    let copy = SETS.part(&name, index(&params)?)?;
+    let received = match (params.number("from")?, params.number("crc")?) {
+        (Some(bytes), Some(crc)) => Received { bytes, crc },
+        (None, None) => Received::default(),
+        _ => return Err(ApiError::bad("the parameters from and crc need each other")),
+    };
+    tracing::debug!(set = name, from = received.bytes, "sending a part");
+    send(move |out| {
+        let _set = set;
+        let mut rest = Rest::new(out, received);
+        pack_exactly(&copy.data(), &mut rest).and_then(|()| rest.finish()).map_err(failed)
+    })
+    .await
+}
+
+/// Deletes a set that the leader no longer needs.
+pub(crate) async fn close(Path(name): Path<String>) -> Answer {
+    SETS.close(&name);
+    Ok(ok(json!({})))
 }
 
 pub(crate) async fn upload(
@@ -125,7 +113,7 @@ pub(crate) async fn upload(
         let index = index(&params)?;
         let copy = ctx.runtime.volumes().temporary("restore")?;
         unpack_exactly(&copy.data(), tar).map_err(failed)?;
-        add_part(&name, index, copy)
+        SETS.add_part(&name, index, copy)
     });
     unpacked.await.map(|()| ok(json!({})))
 }
@@ -140,7 +128,7 @@ pub(crate) async fn install(
     let installed = in_own_thread(move || {
         let _span = tracing::debug_span!("backup_install", set = %name).entered();
         tracing::debug!(?places, "installing restored data");
-        let parts = (0..places.len()).map(|index| part(&name, index));
+        let parts = (0..places.len()).map(|index| SETS.part(&name, index));
         let parts = parts.collect::<Result<Vec<_>, _>>()?;
         let copies = Vec::from_iter(parts.iter().map(Arc::as_ref));
         shoal_volume_copies::install(&ctx.runtime, &places, &copies).map_err(failed)

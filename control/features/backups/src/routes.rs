@@ -23,6 +23,7 @@ pub(crate) fn all() -> Vec<FeatureRoute> {
         FeatureRoute::new("GET /shoal/backups/jobs/{id}", Admins, job_status),
         FeatureRoute::new("GET /shoal/backups/program", Admins, program),
         FeatureRoute::new("POST /shoal/volumes/{name}/set", Admins, node::open),
+        FeatureRoute::new("DELETE /shoal/volumes/{name}/set", Admins, node::close),
         FeatureRoute::new("GET /shoal/volumes/{name}/set/archive", Admins, node::download),
         FeatureRoute::new("PUT /shoal/volumes/{name}/set/archive", Admins, node::upload),
         FeatureRoute::new("POST /shoal/volumes/{name}/set/install", Admins, node::install),

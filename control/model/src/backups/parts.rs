@@ -90,6 +90,10 @@ pub struct Captured {
     pub outside: Vec<String>,
     /// The set's [sequence number](super::SEQUENCE). `None` from 0.5.0.
     pub sequence: Option<i64>,
+    /// Disk space of the copy, bytes. 0 from 0.5.0.
+    pub size: u64,
+    /// Whether the node keeps the set through an outage, and continues a download. Not from 0.5.0.
+    pub is_resumable: bool,
 }
 
 /// A node's result for one part that it has restored.

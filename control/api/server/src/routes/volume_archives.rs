@@ -51,7 +51,8 @@ pub async fn send(
     let (pieces, mut queued) = mpsc::channel(QUEUE);
     let written = in_own_thread(move || write(BufWriter::with_capacity(PIECE, ToClient(pieces))));
     let Some(first) = queued.recv().await else {
-        return written.await.and(Err(ApiError::internal("the archive is empty")));
+        // A download that continues may lack only the end of the response.
+        return written.await.map(|()| Body::empty().into_response());
     };
     // After the first piece an error can only break the response off.
     let end = stream::once(written).filter_map(|written| async {

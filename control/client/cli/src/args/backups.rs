@@ -99,6 +99,10 @@ pub enum BackupCommand {
 pub enum RelayMethod {
     /// Downloads an archive
     Get,
+    /// Downloads the archive of a resumable set, and continues after an outage
+    Download,
+    /// Deletes a set
+    Delete,
     /// Uploads an archive
     Put,
     /// Sends JSON

@@ -1,4 +1,5 @@
 //! `backup`.
+mod download;
 mod recover;
 mod unnamed;
 
@@ -106,7 +107,10 @@ async fn list(client: &Client, format: Option<&str>) -> CliResult<()> {
             _ if one.history.saved.is_empty => "empty".to_owned(),
             bytes => size(bytes as i64),
         };
-        let next = one.next.map_or("paused".to_owned(), utc);
+        let next = match one.transfer {
+            Some(transfer) => format!("running: {transfer}"),
+            None => one.next.map_or("paused".to_owned(), utc),
+        };
         table.row(vec![
             name.to_owned(),
             service.to_owned(),
@@ -161,6 +165,8 @@ async fn back_up(client: &Client, mut names: Vec<String>) -> CliResult<()> {
 async fn relay(client: &Client, method: RelayMethod, path: &str) -> CliResult<()> {
     let response = match method {
         RelayMethod::Get => client.stream(path).await?,
+        RelayMethod::Download => return download::run(client, path).await,
+        RelayMethod::Delete => return client.delete(path).await.map(drop),
         RelayMethod::Put => {
             client.upload(Method::PUT, path, upload::chunks(upload::open(None).await?)).await?
         }

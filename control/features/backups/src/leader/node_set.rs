@@ -15,19 +15,24 @@ const COPY_TIME: Duration = Duration::from_secs(3 * 3_600);
 /// A longer response of a node is an error, bytes.
 const MAX_RESPONSE: u64 = 64 << 10;
 
-/// Dropping this makes the node delete its copies.
+/// Time for the node to delete a set. It also does so by itself, later.
+const CLOSE_TIME: Duration = Duration::from_secs(10);
+
+/// Dropping this makes the node delete its copies: at once, unless they are resumable.
 pub(super) struct NodeSet<'a> {
     runner: &'a Runner,
     node: &'a str,
     path: String,
     /// The commands whose responses have not ended.
     requests: Vec<Running>,
+    /// Whether the node keeps its copies through an outage.
+    is_resumable: bool,
 }
 
 impl<'a> NodeSet<'a> {
     pub(super) fn new(runner: &'a Runner, node: &'a str) -> NodeSet<'a> {
         let path = format!("/shoal/volumes/{}/set", shoal_identity::id::new());
-        NodeSet { runner, node, path, requests: Vec::new() }
+        NodeSet { runner, node, path, requests: Vec::new(), is_resumable: false }
     }
 
     /// Begins the set with copies of these places, as of one moment. The node numbers them above
@@ -37,7 +42,31 @@ impl<'a> NodeSet<'a> {
         places: &[Place],
         sequence: i64,
     ) -> Result<Vec<Captured>, Failure> {
-        self.post(&format!("?sequence={sequence}"), places).await
+        let reports: Vec<Captured> =
+            self.post(&format!("?sequence={sequence}&resumable=1"), places).await?;
+        self.is_resumable = reports.iter().any(|report| report.is_resumable);
+        tracing::debug!(node = self.node, self.is_resumable, "the node has made its copies");
+        Ok(reports)
+    }
+
+    /// The command that downloads the archive of a part, through outages if the node supports that.
+    pub(super) fn download(&self, part: usize) -> Result<Vec<OsString>, String> {
+        self.archive(if self.is_resumable { "download" } else { "get" }, part)
+    }
+
+    /// Makes the node delete its copies now.
+    pub(super) async fn close(self) {
+        if !self.is_resumable {
+            return;
+        }
+        let request = async {
+            let line = self.runner.relay(self.node, "delete", &self.path)?;
+            Runner::finish(Runner::start(&line)?).await
+        };
+        let closed = timeout(CLOSE_TIME, request).await;
+        if let Err(failure) = closed.unwrap_or_else(|elapsed| Err(elapsed.to_string().into())) {
+            tracing::debug!(node = self.node, %failure, "the node will delete its copies later");
+        }
     }
 
     /// Moves the uploaded parts to these places.

@@ -8,7 +8,7 @@ use shoal_labels::BACKUP_EXCLUDE;
 use shoal_manager::edit;
 use shoal_model::{
     Node,
-    backups::{Captured, Gap, Part, Saved, Snapshot},
+    backups::{Captured, Gap, Part, Saved, Snapshot, Stored},
 };
 use shoal_restic::Access;
 
@@ -77,25 +77,40 @@ impl Runner {
         let node =
             self.manager.store().read(|state| state.nodes.get(asked.node.as_ref()?).cloned());
         let node = node.ok_or_else(|| format!("no ready node has volume {names}"))?;
-        let mut outcomes = Vec::new();
         if !backups::knows_sets(&node) {
+            let mut outcomes = Vec::new();
             for series in set {
                 outcomes.push(self.save_alone(series, &node).await);
             }
             return Ok(outcomes);
         }
-        let mut new = self.new_snapshot(&asked.name).await?;
+        let new = self.new_snapshot(&asked.name).await?;
         let places = Vec::from_iter(set.iter().filter_map(|series| series.place.clone()));
         let mut copies = NodeSet::new(self, &node.id);
         let reports = copies.open(&places, new.snapshot.order()).await;
         let reports = reports.map_err(|why| format!("cannot back up volume {names}: {why}"))?;
+        let outcomes = self.save_copies(new, set, &node, &copies, reports).await;
+        copies.close().await;
+        outcomes
+    }
+
+    /// Saves each copy that the node has reported. `new` is the set's first snapshot.
+    async fn save_copies(
+        &self,
+        mut new: Stored,
+        set: &[Series],
+        node: &Node,
+        copies: &NodeSet<'_>,
+        reports: Vec<Captured>,
+    ) -> Result<Vec<Outcome>, Failure> {
+        let mut outcomes = Vec::new();
         let reported = reports.iter().filter_map(|report| report.sequence);
         let sequence = backups::highest_sequence(new.snapshot.order(), reported);
         self.raise_sequence(sequence).await?;
         new.snapshot.sequence = Some(sequence);
         new.set_size = reports.iter().filter(|report| report.error.is_none()).count();
         for (index, (series, report)) in set.iter().zip(reports).enumerate() {
-            let Captured { error, is_empty, outside, .. } = report;
+            let Captured { error, is_empty, outside, size, .. } = report;
             if let Some(why) = error {
                 outcomes.push(Err(Failure {
                     cause: format!(
@@ -107,12 +122,12 @@ impl Runner {
                 continue;
             }
             new.snapshot.series.clone_from(&series.name);
-            let snapshot = self.write(&new, &copies.archive("get", index)?).await?;
+            let snapshot = self.write_sized(&new, &copies.download(index)?, size).await?;
             let gaps = outside.iter().map(|path| Gap {
                 what: format!("{path}, which a symbolic link leads to"),
                 remedy: "mount it by its real path".to_owned(),
             });
-            outcomes.push(Ok(Written::new(snapshot, &node, is_empty, gaps.collect())));
+            outcomes.push(Ok(Written::new(snapshot, node, is_empty, gaps.collect())));
         }
         Ok(outcomes)
     }

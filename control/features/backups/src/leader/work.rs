@@ -1,8 +1,8 @@
 //! One backup, test or restore. The archives come from this program's own commands, and go to them,
 //! so that restic and its password stay on the managers.
-use super::Backups;
+use super::{Backups, upload::Upload};
 use parking_lot::Mutex;
-use shoal_common::programs::Running;
+use shoal_common::{programs::Running, transfers::Amount};
 use shoal_decisions::backups::{self, Series, Work, choose_snapshot};
 use shoal_manager::{Manager, clock, edit};
 use shoal_model::{
@@ -161,7 +161,28 @@ impl Runner {
         new: &Stored,
         source: &[OsString],
     ) -> Result<Snapshot, Failure> {
-        Ok(self.restic.back_up(new, source, &|done| self.shown.lock().done = done).await?)
+        self.write_sized(new, source, 0).await
+    }
+
+    /// The same for an output of about `total` bytes, which gives the remaining time.
+    pub(super) async fn write_sized(
+        &self,
+        new: &Stored,
+        source: &[OsString],
+        total: u64,
+    ) -> Result<Snapshot, Failure> {
+        let upload = Arc::new(Upload::new(&new.snapshot.series));
+        if let Some(term) = self.manager.part::<Backups>() {
+            *term.upload.lock() = Arc::downgrade(&upload);
+        }
+        let progress = |done| {
+            upload.record(Amount { done, total });
+            let mut shown = self.shown.lock();
+            shown.done = done;
+            shown.total = total;
+        };
+        progress(0);
+        Ok(self.restic.back_up(new, source, &progress).await?)
     }
 
     async fn forget(&self, series: &Series) -> Result<(), Failure> {

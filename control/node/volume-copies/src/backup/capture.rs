@@ -113,9 +113,15 @@ impl Draft {
             Original::Volume(_) => Vec::new(),
             Original::HostPath(path) => path.outside(runtime),
         };
-        let is_empty = disk_usage(&self.copy.data())? == 0;
+        let size = disk_usage(&self.copy.data())?;
         Ok(Capture {
-            report: Captured { error: None, is_empty, outside, sequence },
+            report: Captured {
+                is_empty: size == 0,
+                outside,
+                sequence,
+                size,
+                ..Captured::default()
+            },
             copy: Some(self.copy),
         })
     }
