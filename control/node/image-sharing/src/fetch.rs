@@ -1,24 +1,16 @@
 //! Fetches an image from one other node.
 use crate::{
     Exchange, Wanted,
+    download::{Download, Layer, Tally},
     proof::{digest_of, proves},
 };
-use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use shoal_common::{Backoff, spawn_blocking};
 use shoal_identity::{IdentityError, connect_for_bulk, node_config};
-use shoal_images::{Cancel, ImageError, ImageStore, Intake, NewImage, Reference, in_own_thread};
+use shoal_images::{ImageError, ImageStore, NewImage, Reference};
 use shoal_rpc::{ContentPiece, ContentRequest, ImageSource, layers_client::LayersClient};
-use std::{
-    collections::BTreeSet,
-    io::{self, Read},
-    sync::Arc,
-    time::Duration,
-};
-use tokio::{
-    sync::mpsc,
-    time::{sleep, timeout},
-};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, Streaming, transport::Channel};
 
 /// Layers of an image that are fetched at a time.
@@ -29,11 +21,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 const MAX_METADATA: usize = 4 << 20;
 /// Longest accepted piece in bytes after decompression.
 const MAX_PIECE: usize = 2 << 20;
-/// Attempts to resume an interrupted layer without a byte more, and the pause before the first.
+/// Attempts to resume an interrupted layer without a byte more, and the pause before the first. The
+/// download then continues with another source.
 const MAX_RESUMPTIONS: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(1);
-/// Pieces buffered between the network and the thread that unpacks them.
-const MAX_QUEUED: usize = 16;
 
 /// Why an image could not be fetched from a node.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +53,16 @@ impl FetchError {
         let broken = [Code::Unavailable, Code::Unknown, Code::Internal, Code::Cancelled];
         matches!(self, FetchError::Refused(status) if broken.contains(&status.code()))
     }
+
+    /// Whether nothing is wrong with the data so far, so that any source can send the rest.
+    pub(crate) fn is_interruption(&self) -> bool {
+        match self {
+            FetchError::NoLeader | FetchError::Connect(_) | FetchError::IdleTimeout => true,
+            // The streams that the outage has broken may still have the source's slots.
+            FetchError::Refused(status) if status.code() == Code::ResourceExhausted => true,
+            _ => self.is_of_connection(),
+        }
+    }
 }
 
 fn wrong(what: &str, reason: &'static str) -> FetchError {
@@ -74,11 +75,13 @@ impl Exchange {
     /// Fetches the image into the store, whole or not at all. Existing layers are not fetched. The
     /// image survives a power cut when [`ImageStore::sync`] has returned. `pulled` says whether the
     /// source got the tag from a registry, which this node then asks whether the tag has moved.
+    /// `download` has what earlier attempts have received.
     pub(crate) async fn fetch(
         &self,
         source: &ImageSource,
         wanted: &Wanted,
         pulled: bool,
+        download: &mut Download<'_>,
     ) -> Result<(), FetchError> {
         let leader = self.leader.borrow().clone().ok_or(FetchError::NoLeader)?;
         let addr = source.addr.parse().map_err(|_| FetchError::Address(source.addr.clone()))?;
@@ -86,16 +89,15 @@ impl Exchange {
         let from =
             Layers::new(connect_for_bulk(self.dialer.node(&source.node_id, addr), tls).await?);
         let manifests = self.manifests(&from, source, wanted).await?;
-        let config_json = fetch_small(&from, &source.id).await?;
+        let Metadata { bytes: config_json, image_size } = fetch_small(&from, &source.id).await?;
         if digest_of(&config_json) != source.id {
             return Err(wrong(&source.id, "it has a different digest"));
         }
-        let intake = Arc::new(Intake::new(self.images.clone(), Cancel::default()));
-        // Dropping it ends the threads that unpack.
-        let fetches = layers_of(&config_json)?.into_iter().map(|layer| {
-            let (from, intake) = (from.clone(), intake.clone());
-            async move { fetch_layer(from, intake, layer).await }
-        });
+        download.plan(layers_of(&config_json)?, image_size).await?;
+        let intake = download.intake();
+        let tally = &download.tally;
+        let missing = download.layers.iter_mut();
+        let fetches = Vec::from_iter(missing.map(|layer| fetch_layer(from.clone(), layer, tally)));
         stream::iter(fetches).buffer_unordered(MAX_LAYERS).try_collect::<()>().await?;
         let (images, wanted, source) = (self.images.clone(), wanted.clone(), source.clone());
         blocking(move || {
@@ -128,7 +130,7 @@ impl Exchange {
                 false => Ok(None),
             };
         };
-        match fetch_small(from, digest).await {
+        match fetch_small(from, digest).await.map(|metadata| metadata.bytes) {
             Ok(manifests) if proves(&manifests, digest, &source.id) => Ok(Some(manifests)),
             Err(error) if source.unproven => Err(error),
             Ok(_) if source.unproven => Err(wrong(digest, "its manifests lead to another image")),
@@ -156,37 +158,19 @@ fn layers_of(config_json: &[u8]) -> Result<BTreeSet<String>, FetchError> {
     Ok(layers.filter_map(|layer| layer.as_str()).map(str::to_owned).collect())
 }
 
+/// Fetches the rest of a layer, and waits until it is stored.
 async fn fetch_layer(
-    from: Layers,
-    intake: Arc<Intake<Arc<ImageStore>>>,
-    layer: String,
-) -> Result<(), FetchError> {
-    let (looking, diff_id) = (intake.clone(), layer.clone());
-    if blocking(move || looking.has_layer(&diff_id)).await?.is_some() {
-        return Ok(());
-    }
-    let (pieces, incoming) = mpsc::channel(MAX_QUEUED);
-    let receive = receive(from, layer.clone(), pieces);
-    let what = format!("layer {layer}");
-    let unpack = in_own_thread(move || intake.add_layer(&layer, Incoming::new(incoming), &what));
-    let (received, unpacked) = tokio::join!(receive, unpack);
-    received.and(unpacked.map(drop).map_err(FetchError::from))
-}
-
-/// Passes on the pieces, and `None` after the last one; without `None` unpacking fails. An
-/// interrupted transfer is resumed where it stopped.
-async fn receive(
     mut from: Layers,
-    digest: String,
-    to: mpsc::Sender<Option<Bytes>>,
+    layer: &mut Layer,
+    tally: &Tally<'_>,
 ) -> Result<(), FetchError> {
-    let (mut received, mut attempts) = (0, 0);
+    let mut attempts = 0;
     let mut backoff = Backoff::unlimited(PAUSE);
-    loop {
-        let before = received;
-        match receive_rest(&mut from, &digest, &mut received, &to).await {
-            Err(error) if received > 0 && error.is_of_connection() => {
-                if received > before {
+    while layer.needs_data() {
+        let before = layer.received();
+        match receive_rest(&mut from, layer, tally).await {
+            Err(error) if layer.received() > 0 && error.is_of_connection() => {
+                if layer.received() > before {
                     attempts = 0;
                     backoff.reset();
                 }
@@ -194,55 +178,70 @@ async fn receive(
                 if attempts > MAX_RESUMPTIONS {
                     return Err(error);
                 }
-                tracing::info!(digest, received, %error, "the transfer of a layer was interrupted; resuming it");
+                tracing::info!(
+                    digest = layer.diff_id(),
+                    received = layer.received(),
+                    %error,
+                    "the transfer of a layer was interrupted; resuming it"
+                );
                 sleep(backoff.advance_with_jitter()).await;
             }
-            result => return result,
+            result => result?,
         }
     }
+    Ok(layer.stored().await?)
 }
 
-/// Passes on the content after the first `received` bytes, and counts it.
+/// Passes on the content that the layer has not received yet.
 async fn receive_rest(
     from: &mut Layers,
-    digest: &str,
-    received: &mut u64,
-    to: &mpsc::Sender<Option<Bytes>>,
+    layer: &mut Layer,
+    tally: &Tally<'_>,
 ) -> Result<(), FetchError> {
-    let request = ContentRequest { digest: digest.to_owned(), from: *received };
+    let request = ContentRequest { digest: layer.diff_id().to_owned(), from: layer.received() };
     let mut content = open(from, request).await?;
     // Offset of the next piece. Earlier versions always send from the beginning.
     let mut position = None;
-    while let Some((left_out, mut piece)) = next(&mut content).await? {
-        let begin = position.unwrap_or(left_out);
-        let end = begin + piece.len() as u64;
-        position = Some(end);
-        if begin > *received {
-            return Err(wrong(digest, "a part of it is missing"));
+    while let Some(mut piece) = next(&mut content).await? {
+        let begin = position.unwrap_or(piece.from);
+        let Some(known) = layer.received().checked_sub(begin) else {
+            return Err(wrong(layer.diff_id(), "a part of it is missing"));
+        };
+        let length = piece.data.len() as u64;
+        position = Some(begin + length);
+        let new = piece.data.split_off(known.min(length) as usize);
+        if !new.is_empty() {
+            layer.push(new, tally).await;
         }
-        let known = usize::try_from(*received - begin).map_or(piece.len(), |n| n.min(piece.len()));
-        let new = piece.split_off(known);
-        *received = end.max(*received);
-        if !new.is_empty() && to.send(Some(new)).await.is_err() {
+        if !layer.needs_data() {
             return Ok(()); // the unpacking thread has failed and reports why
         }
     }
-    let _ = to.send(None).await; // the same
+    layer.end().await;
     Ok(())
 }
 
+/// A configuration or a list of manifests.
+#[derive(Default)]
+struct Metadata {
+    bytes: Vec<u8>,
+    /// As in [`ContentPiece`].
+    image_size: u64,
+}
+
 /// Fetches content that fits into memory.
-async fn fetch_small(from: &Layers, digest: &str) -> Result<Vec<u8>, FetchError> {
+async fn fetch_small(from: &Layers, digest: &str) -> Result<Metadata, FetchError> {
     let request = ContentRequest { digest: digest.to_owned(), from: 0 };
     let mut content = open(&mut from.clone(), request).await?;
-    let mut bytes = Vec::new();
-    while let Some((_, piece)) = next(&mut content).await? {
-        bytes.extend_from_slice(&piece);
-        if bytes.len() > MAX_METADATA {
+    let mut metadata = Metadata::default();
+    while let Some(piece) = next(&mut content).await? {
+        metadata.bytes.extend_from_slice(&piece.data);
+        metadata.image_size = piece.image_size;
+        if metadata.bytes.len() > MAX_METADATA {
             return Err(wrong(digest, "it is longer than 4 MiB"));
         }
     }
-    Ok(bytes)
+    Ok(metadata)
 }
 
 async fn open(
@@ -253,49 +252,21 @@ async fn open(
     Ok(opened.map_err(|_| FetchError::IdleTimeout)??.into_inner())
 }
 
-/// The next piece, and how many bytes were skipped before it.
-async fn next(content: &mut Streaming<ContentPiece>) -> Result<Option<(u64, Bytes)>, FetchError> {
+/// The next piece, decompressed.
+async fn next(content: &mut Streaming<ContentPiece>) -> Result<Option<ContentPiece>, FetchError> {
     let piece =
         timeout(IDLE_TIMEOUT, content.message()).await.map_err(|_| FetchError::IdleTimeout)??;
-    let Some(ContentPiece { data, compressed, from }) = piece else { return Ok(None) };
-    if !compressed {
-        return Ok(Some((from, data)));
+    let Some(piece) = piece else { return Ok(None) };
+    if !piece.compressed {
+        return Ok(Some(piece));
     }
-    let unpacked = zstd::bulk::decompress(&data, MAX_PIECE);
+    let unpacked = zstd::bulk::decompress(&piece.data, MAX_PIECE);
     let unpacked = unpacked.map_err(|_| wrong("a piece", "it is not a zstd frame"))?;
-    Ok(Some((from, unpacked.into())))
-}
-
-/// A layer for the thread that unpacks it. It ends without an error only after `None`.
-struct Incoming {
-    pieces: mpsc::Receiver<Option<Bytes>>,
-    rest: Bytes,
-    ended: bool,
-}
-
-impl Incoming {
-    fn new(pieces: mpsc::Receiver<Option<Bytes>>) -> Incoming {
-        Incoming { pieces, rest: Bytes::new(), ended: false }
-    }
-}
-
-impl Read for Incoming {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while self.rest.is_empty() && !self.ended {
-            match self.pieces.blocking_recv() {
-                Some(Some(piece)) => self.rest = piece,
-                Some(None) => self.ended = true,
-                None => return Err(io::ErrorKind::ConnectionAborted.into()),
-            }
-        }
-        let n = out.len().min(self.rest.len());
-        out[..n].copy_from_slice(&self.rest.split_to(n));
-        Ok(n)
-    }
+    Ok(Some(ContentPiece { data: unpacked.into(), compressed: false, ..piece }))
 }
 
 /// Runs work on the image store on a blocking thread.
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, FetchError> {
     spawn_blocking(work).await.map_err(|_| FetchError::Ended)?.map_err(FetchError::from)

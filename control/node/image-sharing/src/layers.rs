@@ -103,16 +103,24 @@ impl Layers for Uploads {
     }
 }
 
+struct Content {
+    bytes: Box<dyn Read>,
+    /// As in [`ContentPiece`].
+    image_size: u64,
+}
+
 /// The content with this digest. Only the image store's own lists are searched, never paths.
-fn open(images: &ImageStore, digest: &str) -> Result<Box<dyn Read>, Status> {
+fn open(images: &ImageStore, digest: &str) -> Result<Content, Status> {
     if let Ok(configuration) = images.configuration(digest) {
-        return Ok(Box::new(Cursor::new(configuration)));
+        // 0 means unknown, which only costs the receiver its remaining time.
+        let image_size = images.resolve(digest).map_or(0, |image| image.size);
+        return Ok(Content { bytes: Box::new(Cursor::new(configuration)), image_size });
     }
     if let Some(manifests) = images.manifests(digest) {
-        return Ok(Box::new(Cursor::new(manifests)));
+        return Ok(Content { bytes: Box::new(Cursor::new(manifests)), image_size: 0 });
     }
     match images.export_layer(digest) {
-        Ok(tar) => Ok(Box::new(tar)),
+        Ok(tar) => Ok(Content { bytes: Box::new(tar), image_size: 0 }),
         Err(error @ ImageError::NotFound { .. }) => Err(Status::not_found(error.to_string())),
         Err(error) => Err(Status::failed_precondition(error.to_string())),
     }
@@ -121,7 +129,7 @@ fn open(images: &ImageStore, digest: &str) -> Result<Box<dyn Read>, Status> {
 /// Sends the content after its first `from` bytes, at the speed the uplink allows, until the
 /// receiver stops.
 fn send_content(
-    mut content: impl Read,
+    Content { bytes: mut content, image_size }: Content,
     from: u64,
     uplink: &Uplink,
     send: impl Fn(Piece) -> bool,
@@ -135,7 +143,7 @@ fn send_content(
             return Ok(());
         }
         let from = std::mem::take(&mut from);
-        let mut piece = ContentPiece { data: Bytes::new(), compressed: false, from };
+        let mut piece = ContentPiece { data: Bytes::new(), compressed: false, from, image_size };
         if compresses(mbit) {
             let smaller = zstd::bulk::compress(&data, LEVEL)?;
             piece.compressed = smaller.len() < data.len();

@@ -17,6 +17,7 @@
 //! blocking thread.
 
 mod difference;
+mod download;
 mod fetch;
 mod layers;
 mod leader;
@@ -25,6 +26,7 @@ mod provide;
 mod uplink;
 
 pub use difference::name_of_pulled;
+pub use download::Progress;
 pub use layers::Uploads;
 pub use provide::{ProvideError, Wanted};
 

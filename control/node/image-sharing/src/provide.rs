@@ -1,11 +1,18 @@
 //! Provides a task's image: from another node, else from the registry.
-use crate::{Exchange, difference::name_of_pulled, fetch::FetchError, leader::Request};
+use crate::{
+    Exchange,
+    difference::name_of_pulled,
+    download::{Download, Progress},
+    fetch::FetchError,
+    leader::Request,
+};
+use shoal_common::transfers::Resumption;
 use shoal_images::{ImageError, Reference};
 use shoal_rpc::ImageSource;
 use std::{sync::atomic::Ordering, time::Duration};
 use tokio::{
     sync::mpsc::{self, error::TrySendError},
-    time::timeout,
+    time::{Instant, sleep, timeout},
 };
 
 /// How long a node waits for a leader before it asks the registry.
@@ -78,7 +85,8 @@ impl Drop for Search {
 impl Exchange {
     /// Provides an image that this node lacks. `pull` pulls it from its registry: it is used if no
     /// node has the image or none can be reached, and while it succeeds by one node at a time. If
-    /// it fails, an image is accepted that another node pulled earlier by the same tag.
+    /// it fails, an image is accepted that another node pulled earlier by the same tag. If a
+    /// transfer from a node was interrupted, it waits for any node that can send the rest.
     ///
     /// # Errors
     /// The error of `pull`, or that of this node's own store. The latter ends the search, because
@@ -88,8 +96,22 @@ impl Exchange {
         wanted: &Wanted,
         pull: impl Future<Output = Result<(), E>>,
     ) -> Result<(), ProvideError<E>> {
+        self.provide_with_progress(wanted, pull, &|_| {}).await
+    }
+
+    /// Like [`Self::provide`], and reports how far a transfer from another node is.
+    ///
+    /// # Errors
+    /// As [`Self::provide`].
+    pub async fn provide_with_progress<E>(
+        &self,
+        wanted: &Wanted,
+        pull: impl Future<Output = Result<(), E>>,
+        progress: Progress<'_>,
+    ) -> Result<(), ProvideError<E>> {
+        let mut download = Download::new(self.images.clone(), progress);
         let mut search = None;
-        let found = self.fetch_from_nodes(wanted, false, &mut search).await;
+        let found = self.fetch_from_nodes(wanted, false, &mut search, &mut download).await;
         if found.map_err(ProvideError::<E>::Store)? {
             return Ok(());
         }
@@ -100,13 +122,42 @@ impl Exchange {
             return Ok(());
         };
         drop(search); // lets the waiting nodes continue
-        if wanted.name.digest.is_none() {
-            let found = self.fetch_from_nodes(wanted, true, &mut None).await;
-            if found.map_err(ProvideError::<E>::Store)? {
-                return Ok(());
-            }
+        let found = self.fetch_without_registry(wanted, &mut download).await;
+        if found.map_err(ProvideError::<E>::Store)? {
+            return Ok(());
         }
         Err(ProvideError::Pull(error))
+    }
+
+    /// Asks the nodes after the pull has failed, and keeps asking while a download is interrupted.
+    /// Returns whether the image has arrived.
+    async fn fetch_without_registry(
+        &self,
+        wanted: &Wanted,
+        download: &mut Download<'_>,
+    ) -> Result<bool, ImageError> {
+        let mut resumption = Resumption::default();
+        loop {
+            if wanted.name.digest.is_none()
+                && self.fetch_from_nodes(wanted, true, &mut None, download).await?
+            {
+                return Ok(true);
+            }
+            let image = wanted.name.familiar();
+            let received = download.received();
+            if received == 0 {
+                return Ok(false);
+            }
+            let Some(pause) = resumption.next_pause(received, Instant::now().into_std()) else {
+                tracing::debug!(image, received, "no node has continued the transfer in time");
+                return Ok(false);
+            };
+            tracing::debug!(image, received, ?pause, "waiting for a node to continue the transfer");
+            sleep(pause).await;
+            if self.fetch_from_nodes(wanted, false, &mut None, download).await? {
+                return Ok(true);
+            }
+        }
     }
 
     /// Fetches the image from another node and returns whether it succeeded. With `pulled`, only an
@@ -118,6 +169,7 @@ impl Exchange {
         wanted: &Wanted,
         pulled: bool,
         search: &mut Option<Search>,
+        download: &mut Download<'_>,
     ) -> Result<bool, ImageError> {
         let name = wanted.name.stored();
         let name = if pulled { name_of_pulled(&name) } else { name };
@@ -136,7 +188,7 @@ impl Exchange {
                 return Ok(false);
             }
             let (image, node, addr) = (wanted.name.familiar(), &source.node_id, &source.addr);
-            match self.fetch(&source, wanted, pulled).await {
+            match self.fetch(&source, wanted, pulled, download).await {
                 Ok(()) => {
                     tracing::info!(image, node, addr, "received the image from another node");
                     current.here = true;
@@ -145,6 +197,9 @@ impl Exchange {
                 Err(FetchError::Store(error)) if error.is_of_disk() => return Err(error),
                 Err(error) => {
                     tracing::warn!(image, node, addr, %error, "cannot get the image from the node");
+                    if !error.is_interruption() {
+                        download.discard();
+                    }
                     if !current.ask_again() {
                         return Ok(false);
                     }

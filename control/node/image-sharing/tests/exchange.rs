@@ -161,6 +161,31 @@ async fn an_interrupted_layer_is_resumed_where_it_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_layer_continues_where_it_stopped_after_its_source_and_the_registry_have_failed() {
+    let cluster = Cluster::start_without_serving().await;
+    let asks = cluster.worker().await;
+    let (config, layers) = image_of(&[&[7; 600_000]]);
+    let id = cluster.manager.load("app:1", &[&[7; 600_000]]);
+    cluster.known("app:1", &id).await;
+    let own = id.clone();
+    let times = AtomicUsize::new(0);
+    let answer = move |digest: &str| {
+        if digest == own {
+            return vec![Ok(config.clone())];
+        }
+        match times.fetch_add(1, Ordering::Relaxed) {
+            // Like silence, this error ends the attempt with this source.
+            0 => vec![Ok(layers[0][..400_000].to_vec()), Err(Status::resource_exhausted("busy"))],
+            _ => vec![Ok(layers[0].clone())],
+        }
+    };
+    let fake = FakeNode::start(&cluster, &id, answer).await;
+    asks.provide("app:1", async { Err("the registry is out of reach") }).await.unwrap();
+    assert_eq!(fake.offset.load(Ordering::Relaxed), 400_000);
+    assert_eq!(asks.images.resolve("app:1").unwrap().id, id);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_nodes_of_the_cluster_get_content_and_only_images() {
     let cluster = Cluster::start().await;
     let (serves, asks) = (cluster.worker().await, cluster.worker().await);

@@ -845,6 +845,9 @@ pub struct ContentPiece {
     /// in the first piece: offset of its data in the content
     #[prost(uint64, tag = "3")]
     pub from: u64,
+    /// in a configuration: bytes of the image's files; 0 from older nodes
+    #[prost(uint64, tag = "4")]
+    pub image_size: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectionData {

@@ -26,7 +26,7 @@ use std::{
     net::{SocketAddr, TcpListener},
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -286,11 +286,17 @@ type Answer = dyn Fn(&str) -> Vec<Result<Vec<u8>, Status>> + Send + Sync;
 /// A node that reports an image and sends other content.
 pub(crate) struct FakeNode {
     pub(crate) asked: Arc<AtomicUsize>,
+    /// The offset in the last request.
+    pub(crate) offset: Arc<AtomicU64>,
     node_id: String,
     tasks: JoinSet<()>,
 }
 
-struct FakeLayers(Box<Answer>, Arc<AtomicUsize>);
+struct FakeLayers {
+    answer: Box<Answer>,
+    asked: Arc<AtomicUsize>,
+    offset: Arc<AtomicU64>,
+}
 
 #[boxed]
 impl Layers for FakeLayers {
@@ -300,8 +306,9 @@ impl Layers for FakeLayers {
         &self,
         request: Request<ContentRequest>,
     ) -> Result<Response<Self::FetchStream>, Status> {
-        self.1.fetch_add(1, Ordering::Relaxed);
-        let pieces = (self.0)(&request.into_inner().digest).into_iter().map(|piece| {
+        self.asked.fetch_add(1, Ordering::Relaxed);
+        self.offset.store(request.get_ref().from, Ordering::Relaxed);
+        let pieces = (self.answer)(&request.into_inner().digest).into_iter().map(|piece| {
             piece.map(|data| ContentPiece { data: data.into(), ..Default::default() })
         });
         Ok(Response::new(stream::iter(pieces.collect::<Vec<_>>()).boxed()))
@@ -331,7 +338,10 @@ impl FakeNode {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         let asked = Arc::new(AtomicUsize::new(0));
-        let routes = Routes::new(LayersServer::new(FakeLayers(Box::new(answer), asked.clone())));
+        let offset = Arc::new(AtomicU64::new(0));
+        let layers =
+            FakeLayers { answer: Box::new(answer), asked: asked.clone(), offset: offset.clone() };
+        let routes = Routes::new(LayersServer::new(layers));
         let tls = watch::Sender::new(server_config(&certificate).unwrap());
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
@@ -353,7 +363,7 @@ impl FakeNode {
             let mut answers = answers.unwrap().into_inner();
             while let Ok(Some(_)) = answers.message().await {}
         });
-        let fake = FakeNode { asked, node_id, tasks };
+        let fake = FakeNode { asked, offset, node_id, tasks };
         until("the fake node", || fake.is_known(cluster, image)).await;
         fake
     }
