@@ -10,6 +10,7 @@ use bytes::Bytes;
 use reqwest::{Method, Response, StatusCode, header};
 use sha2::{Digest as _, Sha256};
 use shoal_common::Backoff;
+use shoal_common::transfers::{Amount, Resumption};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -28,6 +29,34 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 const FIRST_WAIT: Duration = Duration::from_millis(500);
 /// Interval between two progress lines of a layer.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+
+/// Whether the layers of one pull wait for a registry that is out of reach.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnOutage {
+    /// They wait for minutes, once any of them has received data. Until then a firewall may be
+    /// blocking the registry's storage.
+    Wait,
+    /// They only use their attempts, because the caller has an alternative.
+    Fail,
+}
+
+/// How the layers of one pull are retried.
+pub(crate) struct Retries {
+    /// Failures with less than [`MIN_PROGRESS`] between them, after which a layer fails.
+    attempts: u32,
+    on_outage: OnOutage,
+    has_begun: AtomicBool,
+}
+
+impl Retries {
+    pub(crate) fn new(attempts: u32, on_outage: OnOutage) -> Retries {
+        Retries { attempts, on_outage, has_begun: AtomicBool::new(false) }
+    }
+
+    fn waits_for_outage(&self) -> bool {
+        self.on_outage == OnOutage::Wait && self.has_begun.load(Ordering::Relaxed)
+    }
+}
 
 /// Creates both ends of a layer's download.
 pub(crate) fn channel(descriptor: &Descriptor) -> (Fetch, Incoming) {
@@ -56,22 +85,35 @@ pub(crate) struct Fetch {
 
 impl Fetch {
     /// Fetches the whole layer. Ends without an error if the unpacking thread has stopped, because
-    /// that thread returns the reason. Gives up after `attempts` failures with less than
-    /// [`MIN_PROGRESS`] between them.
+    /// that thread returns the reason. A request without any response uses no attempt while the
+    /// pull waits for an outage to end.
     pub(crate) async fn run(
         self,
         session: &Session,
-        attempts: u32,
+        retries: &Retries,
         id: &str,
         progress: Progress<'_>,
     ) -> Result<(), RegistryError> {
         let mut done = 0;
         let mut failures = 0;
         let mut backoff = Backoff::new(FIRST_WAIT, MAX_WAIT);
+        let mut outage = Resumption::default();
         loop {
             let start = done;
-            let failure = match self.fetch(session, &mut done, id, progress).await {
-                Ok(()) => return Ok(()),
+            let failure = match self.request(session, done).await {
+                Ok(answer) => {
+                    retries.has_begun.store(true, Ordering::Relaxed);
+                    match self.receive(session, answer, &mut done, id, progress).await {
+                        Ok(()) => return Ok(()),
+                        Err(failure) => failure,
+                    }
+                }
+                Err(failure @ RegistryError::Unreachable { .. }) if retries.waits_for_outage() => {
+                    tracing::debug!(layer = self.digest, done, %failure, "waiting for the registry");
+                    let pause = outage.next_pause(done, Instant::now()).ok_or(failure)?;
+                    retry_after(pause, id, progress).await;
+                    continue;
+                }
                 Err(failure) => failure,
             };
             if done - start >= MIN_PROGRESS {
@@ -81,7 +123,7 @@ impl Fetch {
             failures += 1;
             let resumable =
                 matches!(failure, RegistryError::Unreachable { .. } | RegistryError::Server { .. });
-            if !resumable || failures >= attempts {
+            if !resumable || failures >= retries.attempts {
                 return Err(failure);
             }
             tracing::info!(
@@ -90,27 +132,29 @@ impl Fetch {
                 %failure,
                 "the download of a layer was interrupted; resuming it"
             );
-            let wait = backoff.advance_with_jitter();
-            progress(Step::of(id, format!("Retrying in {} seconds", wait.as_secs().max(1))));
-            sleep(wait).await;
+            retry_after(backoff.advance_with_jitter(), id, progress).await;
         }
     }
 
-    /// Makes one request, from where the last one ended.
-    async fn fetch(
+    /// Requests the layer after its first `done` bytes.
+    async fn request(&self, session: &Session, done: u64) -> Result<Response, RegistryError> {
+        let mut headers = header::HeaderMap::new();
+        if done > 0 {
+            let range = header::HeaderValue::try_from(format!("bytes={done}-"));
+            headers.extend(range.ok().map(|range| (header::RANGE, range)));
+        }
+        session.ask(Method::GET, &format!("blobs/{}", self.digest), &headers).await
+    }
+
+    /// Passes on the bytes of the answer that follow the first `done` of the layer.
+    async fn receive(
         &self,
         session: &Session,
+        mut answer: Response,
         done: &mut u64,
         id: &str,
         progress: Progress<'_>,
     ) -> Result<(), RegistryError> {
-        let mut headers = header::HeaderMap::new();
-        if *done > 0 {
-            let range = header::HeaderValue::try_from(format!("bytes={done}-"));
-            headers.extend(range.ok().map(|range| (header::RANGE, range)));
-        }
-        let what = format!("blobs/{}", self.digest);
-        let mut answer = session.ask(Method::GET, &what, &headers).await?;
         // A registry that ignores the range sends everything again.
         let mut skip = if starts_at(&answer, *done) { 0 } else { *done };
         let mut reported = Instant::now();
@@ -134,12 +178,19 @@ impl Fetch {
             }
             if reported.elapsed() >= PROGRESS_EVERY {
                 reported = Instant::now();
-                progress(Step::amount(id, "Downloading", *done, self.size));
+                let amount = Amount { done: *done, total: self.size };
+                progress(Step::amount(id, "Downloading", *done, self.size).downloaded(amount));
             }
         }
-        progress(Step::of(id, "Download complete"));
+        let amount = Amount { done: self.size, total: self.size };
+        progress(Step::of(id, "Download complete").downloaded(amount));
         Ok(())
     }
+}
+
+async fn retry_after(pause: Duration, id: &str, progress: Progress<'_>) {
+    progress(Step::of(id, format!("Retrying in {} seconds", pause.as_secs().max(1))));
+    sleep(pause).await;
 }
 
 fn starts_at(answer: &Response, offset: u64) -> bool {

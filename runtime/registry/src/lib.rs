@@ -40,7 +40,7 @@ pub use error::RegistryError;
 pub use flights::Flights;
 pub use manifest::Distribution;
 pub use platform::Platform;
-pub use progress::{Progress, Step};
+pub use progress::{Progress, Step, Tally};
 pub use pull::{PullRequest, Pulled, Puller};
 pub use push::{PushRequest, Pushed, Pusher};
 pub use registries::Registries;

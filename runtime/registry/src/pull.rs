@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use shoal_common::{boxed, short_id, spawn_blocking};
+use shoal_common::{boxed, short_id, spawn_blocking, transfers::Amount};
 use shoal_images::{
     Blob, Cancel, ImageError, ImageStore, Intake, NewImage, Reference, in_own_thread,
 };
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::blob;
+use crate::blob::{self, OnOutage, Retries};
 use crate::config::RegistryConfig;
 use crate::credentials::Credentials;
 use crate::documents::Descriptor;
@@ -93,12 +93,14 @@ impl Puller {
     ) -> Result<Pulled, RegistryError> {
         let image = &request.image;
         if image.tag.is_some() || image.digest.is_some() {
-            return self.pull_one(request, progress).await;
+            return self.pull_one(request, OnOutage::Wait, progress).await;
         }
         let mut last = Err(RegistryError::NotFound { image: image.familiar() });
         for tag in self.registries.tags(image, &request.credentials).await? {
             let image = Reference::parse(&format!("{}:{tag}", image.repository))?;
-            last = Ok(self.pull_one(&PullRequest { image, ..request.clone() }, progress).await?);
+            last = Ok(self
+                .pull_one(&PullRequest { image, ..request.clone() }, OnOutage::Wait, progress)
+                .await?);
         }
         last
     }
@@ -122,7 +124,8 @@ impl Puller {
             RegistryError::Unreachable { registry, reason }
         })??;
         if !current {
-            self.pull(request, &|_| {}).await?;
+            // The stored image will do if the registry goes away.
+            self.pull_one(request, OnOutage::Fail, &|_| {}).await?;
         }
         Ok(())
     }
@@ -153,10 +156,11 @@ impl Puller {
     async fn pull_one(
         &self,
         request: &PullRequest,
+        on_outage: OnOutage,
         progress: Progress<'_>,
     ) -> Result<Pulled, RegistryError> {
         let image = &request.image;
-        let result = once(&self.pulls, request, self.pull_now(request, progress)).await;
+        let result = once(&self.pulls, request, self.pull_now(request, on_outage, progress)).await;
         if let Ok(pulled) = &result {
             let (images, name) = (self.images.clone(), image.clone());
             let publish = move || {
@@ -174,6 +178,7 @@ impl Puller {
     async fn pull_now(
         &self,
         request: &PullRequest,
+        on_outage: OnOutage,
         progress: Progress<'_>,
     ) -> Result<Pulled, RegistryError> {
         let PullRequest { image, platform, credentials } = request;
@@ -182,7 +187,10 @@ impl Puller {
         let intake = Arc::new(Intake::new(self.images.clone(), Cancel::default()));
         let mut last = None;
         for session in self.registries.sessions(image, credentials).await? {
-            let pulled = self.pull_from(&session, image, platform.as_ref(), &intake, progress);
+            // The registry itself follows a mirror.
+            let on_outage = if session.endpoint.mirror { OnOutage::Fail } else { on_outage };
+            let pulled =
+                self.pull_from(&session, image, platform.as_ref(), &intake, on_outage, progress);
             match pulled.await {
                 Err(e) if try_next(&session, &e) => last = Some(e),
                 result => return result,
@@ -197,6 +205,7 @@ impl Puller {
         image: &Reference,
         platform: Option<&Platform>,
         intake: &Arc<NodeIntake>,
+        on_outage: OnOutage,
         progress: Progress<'_>,
     ) -> Result<Pulled, RegistryError> {
         // No progress is shown before the image is known to exist.
@@ -217,7 +226,8 @@ impl Puller {
         let is_stored = blocking(move || Ok(images.resolve(&id).is_ok())).await?;
         let progress: Progress<'_> = if is_stored { &|_| {} } else { progress };
         for (layer, _) in &layers {
-            progress(Step::of(short_id(&layer.digest), "Pulling fs layer"));
+            let amount = Amount { done: 0, total: layer.size.max(0).cast_unsigned() };
+            progress(Step::of(short_id(&layer.digest), "Pulling fs layer").downloaded(amount));
         }
         let blobs: Vec<(String, Blob)> = layers
             .iter()
@@ -225,9 +235,10 @@ impl Puller {
             .map(|(layer, diff_id)| (diff_id.clone(), blob_of(layer, image)))
             .collect();
         let downloads = self.registries.config().downloads;
-        let coming = layers
-            .into_iter()
-            .map(|(layer, diff_id)| self.layer(session, layer, diff_id, intake.clone(), progress));
+        let retries = Retries::new(self.registries.config().download_attempts, on_outage);
+        let coming = layers.into_iter().map(|(layer, diff_id)| {
+            self.layer(session, layer, diff_id, intake.clone(), &retries, progress)
+        });
         stream::iter(coming).buffer_unordered(downloads.max(1)).try_collect::<()>().await?;
         // A pull by digest sets no tag, as in Docker.
         let tag = image.tag.clone().filter(|_| image.digest.is_none());
@@ -281,6 +292,7 @@ impl Puller {
         descriptor: Descriptor,
         diff_id: String,
         intake: Arc<NodeIntake>,
+        retries: &Retries,
         progress: Progress<'_>,
     ) -> Result<(), RegistryError> {
         let id = short_id(&descriptor.digest).to_owned();
@@ -288,15 +300,14 @@ impl Puller {
         let _only_one = flight.lock().await;
         let (looking, wanted) = (intake.clone(), diff_id.clone());
         if blocking(move || looking.has_layer(&wanted)).await?.is_some() {
-            progress(Step::of(&id, "Already exists"));
+            progress(Step::of(&id, "Already exists").downloaded(Amount::default()));
             return Ok(());
         }
         let (fetch, incoming) = blob::channel(&descriptor);
         let damaged = incoming.damaged();
         let what = format!("layer {}", descriptor.digest);
         let unpack = in_own_thread(move || intake.add_layer(&diff_id, incoming, &what));
-        let attempts = self.registries.config().download_attempts;
-        let (fetched, unpacked) = tokio::join!(fetch.run(session, attempts, &id, progress), unpack);
+        let (fetched, unpacked) = tokio::join!(fetch.run(session, retries, &id, progress), unpack);
         fetched?;
         let content = |reason: &str| RegistryError::Content {
             registry: session.endpoint.registry.clone(),

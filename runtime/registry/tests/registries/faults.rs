@@ -66,6 +66,54 @@ async fn a_layer_that_breaks_off_goes_on_where_it_was() {
 }
 
 #[tokio::test]
+async fn an_outage_uses_no_attempts_once_a_pull_has_begun() {
+    const PART: usize = 150_000;
+    // It closes each connection without a response.
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let nowhere = format!("http://{}/", silent.local_addr().unwrap());
+    let closing = tokio::spawn(async move { while silent.accept().await.is_ok() {} });
+    let running = Mock::start(move |received, number, mock| {
+        let (_, bytes) = mock.content.lock().unwrap().get(&received.path)?.clone();
+        let outage = (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, nowhere.clone())]);
+        match number {
+            _ if bytes.len() < PART => None,
+            _ if received.path.contains("/blocked/") => Some(outage.into_response()),
+            1 => Some(broken_after_headers(&bytes, PART)),
+            2 => Some(outage.into_response()),
+            _ => {
+                assert_eq!(received.headers[header::RANGE], format!("bytes={PART}-"));
+                None
+            }
+        }
+    })
+    .await;
+    let mock = &running.mock;
+    let node = Node::with(RegistryConfig { download_attempts: 2, ..RegistryConfig::default() });
+    let tar = [layer("a", 200_000)];
+    mock.image("blocked:1", "amd64", &tar);
+    mock.image("web:1", "amd64", &tar);
+    error_of(&node, &format!("{}/blocked:1", mock.address)).await;
+    let (pulled, lines) =
+        node.pull(&format!("{}/web:1", mock.address), Credentials::default()).await;
+    pulled.unwrap();
+    let mut tally = shoal_registry::Tally::default();
+    let amounts = Vec::from_iter(lines.into_iter().filter_map(|step| tally.add(step)));
+    assert!(amounts[0].done == 0 && amounts[0].total > PART as u64);
+    assert_eq!(amounts.last().unwrap().done, amounts[0].total);
+    closing.abort();
+}
+
+/// The connection breaks only after a pause, so that the client has received the part.
+fn broken_after_headers(bytes: &[u8], after: usize) -> Response {
+    let part = stream::iter([Ok(bytes[..after].to_vec())]);
+    let lost = stream::once(async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        Err(std::io::Error::other("connection lost"))
+    });
+    Body::from_stream(futures_util::StreamExt::chain(part, lost)).into_response()
+}
+
+#[tokio::test]
 async fn a_registry_without_ranges_sends_all_again_and_one_that_always_breaks_off_is_given_up() {
     let running = Mock::start(|received, number, mock| {
         let (_, bytes) = mock.content.lock().unwrap().get(&received.path)?.clone();

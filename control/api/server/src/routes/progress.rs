@@ -136,6 +136,7 @@ mod tests {
             status: status.to_owned(),
             layer,
             amount,
+            downloaded: None,
         };
         let text = |step| String::from_utf8(line(&step).to_vec()).unwrap();
         assert_eq!(text(step(None, "Digest: x", false, None)), "{\"status\":\"Digest: x\"}\r\n");
