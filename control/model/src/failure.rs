@@ -2,6 +2,8 @@
 use crate::TaskStatus;
 use serde::{Deserialize, Serialize};
 
+/// How the message of a task begins whose image is being transferred. The progress follows.
+pub const FETCHING_IMAGE: &str = "fetching the image: ";
 /// The error of a task whose node was restarted.
 pub const NODE_RESTARTED: &str = "the container did not survive a restart of the node";
 

@@ -105,7 +105,7 @@ pub use dependency::{
     Content, Dependency, DependencyKind, DependencySpec, MAX_CONFIG_SIZE, MAX_SECRET_SIZE, Payload,
     Reference, container_references, file_references, needs, references,
 };
-pub use failure::{FailureCause, NODE_RESTARTED};
+pub use failure::{FETCHING_IMAGE, FailureCause, NODE_RESTARTED};
 pub use failures::{FAILURE_WINDOW, Failures, MAX_FAILURES};
 pub use findings::{
     ClusterCounts, ClusterStatus, ExplainedNode, ExplainedTask, Fault, Finding, HostCheckRequest,

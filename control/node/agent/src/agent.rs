@@ -388,8 +388,8 @@ impl Agent {
     /// Why the task would be rejected.
     #[boxed]
     pub async fn provide_image(&self, task: &AssignedTask) -> Result<(), String> {
-        let provided =
-            self.context.images.provide(task, async { task.registry_auth.clone() }).await;
+        let auth = std::future::ready(task.registry_auth.clone());
+        let provided = self.context.images.provide(task, auth).await;
         provided.map(drop).map_err(|failure| failure.text)
     }
 

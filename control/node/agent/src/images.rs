@@ -1,16 +1,16 @@
 //! Provides the images of tasks. An image comes from the local store, else from another node, else
 //! from the registry.
+mod fetches;
+
 use crate::failure::Failure;
-use shoal_common::spawn_blocking;
+use fetches::{Aborted, FetchMeter, Fetches};
+use parking_lot::Mutex;
+use shoal_common::{boxed, spawn_blocking, transfers::Transferred};
 use shoal_image_sharing::{Exchange, ProvideError, Wanted};
 use shoal_images::{Image, ImageError, ImageStore, Reference};
 use shoal_model::{AssignedTask, Content, FailureCause};
-use shoal_registry::{Credentials, Flights, Platform, PullRequest, Puller, RegistryError};
-use std::{
-    path::Path,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use shoal_registry::{Credentials, Platform, PullRequest, Puller, RegistryError, Tally};
+use std::{path::Path, sync::Arc, time::Duration};
 
 /// Timeout for a registry's answer whether a local tag has moved. An unreachable registry must not
 /// keep tasks from starting.
@@ -19,12 +19,12 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const EMULATORS: &str = "/proc/sys/fs/binfmt_misc";
 
 /// Images of this node's tasks.
+#[derive(Clone)]
 pub(crate) struct Images {
     pub(crate) store: Arc<ImageStore>,
     pub(crate) puller: Arc<Puller>,
     pub(crate) exchange: Arc<Exchange>,
-    /// The time at which an image was last fetched, as long as tasks wait for it.
-    pub(crate) fetches: Flights<Wanted, Option<Instant>>,
+    pub(crate) fetches: Arc<Fetches>,
 }
 
 /// The state of a task's image in the local store.
@@ -44,7 +44,7 @@ impl Images {
     pub(crate) async fn provide(
         &self,
         assigned: &AssignedTask,
-        auth: impl Future<Output = Option<Content>>,
+        auth: impl Future<Output = Option<Content>> + Send + 'static,
     ) -> Result<String, Failure> {
         let container = assigned.task.spec.container_spec.as_ref();
         let name = container.and_then(|spec| spec.image.clone()).unwrap_or_default();
@@ -64,6 +64,7 @@ impl Images {
             }
             LocalImage::Missing(reference) => {
                 let provided = self.fetch(reference, image_id, auth).await;
+                let provided = provided.map_err(|aborted| aborted.to_string())?;
                 provided.map_err(|error| not_provided(&name, &error))?;
                 match self.find(image_id.unwrap_or(&name)).await {
                     // No node has the image with this id any more. The name may refer to a newer
@@ -84,20 +85,29 @@ impl Images {
         &self,
         name: Reference,
         image_id: Option<&str>,
-        auth: impl Future<Output = Option<Content>>,
-    ) -> Result<(), ProvideError<RegistryError>> {
-        let wanted = Wanted { name: name.clone(), image: image_id.map(str::to_owned) };
-        let requested_at = Instant::now();
-        let flight = self.fetches.of(wanted.clone());
-        let mut last = flight.lock().await;
-        if last.is_some_and(|ended| ended >= requested_at) {
-            return Ok(());
-        }
-        let pull = async { self.pull(name, auth.await).await };
-        self.exchange.provide(&wanted, pull).await?;
-        self.sync_behind();
-        *last = Some(Instant::now());
-        Ok(())
+        auth: impl Future<Output = Option<Content>> + Send + 'static,
+    ) -> Result<Result<(), ProvideError<RegistryError>>, Aborted> {
+        let wanted = Wanted { name, image: image_id.map(str::to_owned) };
+        let fetch = |meter: Arc<FetchMeter>| {
+            let images = self.clone();
+            let wanted = wanted.clone();
+            boxed(async move {
+                let pull = async { images.pull(wanted.name.clone(), auth.await, &meter).await };
+                let progress = |amount| meter.record(amount);
+                images.exchange.provide_with_progress(&wanted, pull, &progress).await?;
+                images.sync_behind();
+                Ok(())
+            })
+        };
+        self.fetches.run(&wanted, fetch).await
+    }
+
+    /// How far the transfer of a task's missing image is, while there is one.
+    pub(crate) fn progress(&self, assigned: &AssignedTask) -> Option<Transferred> {
+        let name = assigned.task.spec.container_spec.as_ref()?.image.as_deref()?;
+        let wanted =
+            Wanted { name: Reference::parse(name).ok()?, image: assigned.image_id.clone() };
+        self.fetches.progress(&wanted)
     }
 
     /// Flushes new images to the disk in the background, while their tasks are being started.
@@ -143,9 +153,20 @@ impl Images {
         })
     }
 
-    async fn pull(&self, image: Reference, auth: Option<Content>) -> Result<(), RegistryError> {
+    async fn pull(
+        &self,
+        image: Reference,
+        auth: Option<Content>,
+        meter: &FetchMeter,
+    ) -> Result<(), RegistryError> {
         let request = pull_request(image, auth.as_ref())?;
-        self.puller.pull(&request, &|_| {}).await.map(drop)
+        let tally = Mutex::new(Tally::default());
+        let progress = |step| {
+            if let Some(amount) = tally.lock().add(step) {
+                meter.record(amount);
+            }
+        };
+        self.puller.pull(&request, &progress).await.map(drop)
     }
 
     /// Pulls the image of a local tag if the registry has moved the tag.

@@ -15,6 +15,7 @@ mod attended;
 mod ending;
 mod handover;
 mod host_paths;
+mod image_progress;
 mod lost_volumes;
 mod offline;
 mod project_files;
@@ -435,7 +436,7 @@ impl RunnerContext {
         orders: &mut watch::Receiver<Order>,
     ) -> Result<String, Stop> {
         let mut updates = orders.clone();
-        let auth = async {
+        let auth = async move {
             // Credentials are never on disk. After a restart of the daemon a manager sends them
             // again.
             let _ = updates
@@ -446,8 +447,10 @@ impl RunnerContext {
         tokio::select! {
             () = stop_requested(orders) => Err(Stop::Requested),
             provided = self.images.provide(assigned, auth) => {
+                self.end_image_progress(&assigned.task.id);
                 provided.map_err(Stop::Rejected)
             }
+            never = self.report_image_progress(assigned) => match never {},
         }
     }
 

@@ -10,9 +10,12 @@ use crate::{
 };
 use hyper::{Response, body::Incoming};
 use serde_json::Value;
+use shoal_common::transfers::{Amount, Meter};
 use std::{
+    collections::BTreeMap,
     fmt::Arguments,
     io::{self, IsTerminal, Write},
+    time::Instant,
 };
 
 /// Width of a progress bar.
@@ -49,6 +52,8 @@ struct Screen {
     columns: usize,
     /// Layers in the order of their lines, from the top.
     layers: Vec<String>,
+    /// By layer.
+    meters: BTreeMap<String, Meter>,
 }
 
 impl Screen {
@@ -64,7 +69,7 @@ impl Screen {
         };
         let columns = terminal::size().map(|[_, columns]| usize::from(columns));
         let columns = columns.filter(|columns| *columns > 0).unwrap_or(usize::MAX);
-        Screen { to, terminal, columns, layers: Vec::new() }
+        Screen { to, terminal, columns, layers: Vec::new(), meters: BTreeMap::new() }
     }
 
     fn show(&mut self, message: &Value) -> CliResult<()> {
@@ -94,7 +99,13 @@ impl Screen {
         let detail = &message["progressDetail"];
         let text = match (detail["current"].as_i64(), detail["total"].as_i64()) {
             (Some(done), Some(all)) if self.terminal => {
-                format!("{id}: {status:<13} {} {:>8} / {}", bar(done, all), size(done), size(all))
+                let pace = self.pace(id, done, all);
+                format!(
+                    "{id}: {status:<13} {} {:>8} / {}{pace}",
+                    bar(done, all),
+                    size(done),
+                    size(all)
+                )
             }
             (Some(_), _) => return Ok(()),
             _ if id.is_empty() => status.to_owned(),
@@ -114,6 +125,19 @@ impl Screen {
         let up = self.layers.len() - line;
         let text: String = visible(&text).chars().take(self.columns).collect();
         put(to, format!("\x1b[{up}A\r\x1b[2K{text}\x1b[{up}B\r").as_bytes())
+    }
+
+    /// The end of a layer's line: its rate and remaining time, once they are known.
+    fn pace(&mut self, layer: &str, done: i64, all: i64) -> String {
+        let now = Instant::now();
+        let amount =
+            Amount { done: done.max(0).cast_unsigned(), total: all.max(0).cast_unsigned() };
+        let meter = self.meters.entry(layer.to_owned()).or_default();
+        meter.record(amount, now);
+        match meter.read(now).pace() {
+            Some(pace) => format!(", {pace}"),
+            None => String::new(),
+        }
     }
 }
 

@@ -129,6 +129,11 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
         for task in tasks.iter().filter(|t| !at(t, "/Status/Err").is_empty()) {
             printer.print(&position(&service, task), at(task, "/Status/Err").to_owned());
         }
+        for task in &tasks {
+            if let Some(progress) = image_progress(task) {
+                printer.print(&position(&service, task), progress.to_owned());
+            }
+        }
         if is_on_probation {
             stable = None;
         } else if !progress.converged || undone {
@@ -146,6 +151,13 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// How far a task's node is with a slow transfer of its image.
+pub(super) fn image_progress(task: &Value) -> Option<&str> {
+    let message = at(task, "/Status/Message");
+    let is_wanted = at(task, "/DesiredState") != "shutdown";
+    (is_wanted && message.starts_with(shoal_model::FETCHING_IMAGE)).then_some(message)
 }
 
 /// Whether a global service is still being updated. Its new tasks do not show that: a node has none

@@ -1,4 +1,5 @@
 //! Tables of tasks, for `service ps` and `node ps`.
+use super::progress::image_progress;
 use super::{format_of, query};
 use crate::{
     args::TaskListing,
@@ -100,13 +101,17 @@ pub(crate) async fn show(client: &Client, tasks: &[Value], listing: &TaskListing
             e => ellipsis(&format!("\"{e}\""), ERROR_WIDTH),
         };
         let since = ago(at(task, "/Status/Timestamp"), Utc::now()).to_lowercase();
+        let state = title(at(task, "/Status/State"));
         table.row(vec![
             id(at(task, "/ID"), full),
             shown,
             if full { image_name } else { image(image_name) }.to_owned(),
             names.node(task).to_owned(),
             title(at(task, "/DesiredState")),
-            format!("{} {since}", title(at(task, "/Status/State"))),
+            match image_progress(task) {
+                Some(progress) => format!("{state} {since} ({progress})"),
+                None => format!("{state} {since}"),
+            },
             error,
             super::published::of_task(task),
         ]);

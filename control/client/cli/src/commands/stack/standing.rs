@@ -2,7 +2,7 @@
 
 use super::ENDED;
 use crate::{
-    commands::progress::{ServiceProgress, is_scheduled, monitor, update_failure},
+    commands::progress::{ServiceProgress, image_progress, is_scheduled, monitor, update_failure},
     error::CliResult,
     text::{at, number},
 };
@@ -178,11 +178,14 @@ impl Standing {
             "" => has_failed(task).then_some("its tasks keep exiting and restarting"),
             error => Some(error),
         });
+        let fetching = tasks.iter().copied().find_map(image_progress);
         let remark = match self.stage {
             Stage::Running => Some("verifying that they are stable"),
             Stage::Stable => Some("converged"),
             Stage::Completed => Some("ended well"),
-            _ => causes.next().or(is_updating.then(|| at(service, "/UpdateStatus/Message"))),
+            _ => fetching
+                .or(causes.next())
+                .or(is_updating.then(|| at(service, "/UpdateStatus/Message"))),
         };
         let counts = progress.lines.first().map(|(_, text)| text.as_str());
         self.text = Vec::from_iter(counts.into_iter().chain(remark)).join(": ");
