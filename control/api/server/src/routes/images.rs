@@ -6,6 +6,7 @@ mod filter;
 mod inspect;
 mod reference;
 pub(super) mod transfer;
+mod uploads;
 mod usage;
 
 pub(super) use commit::import;
@@ -38,11 +39,12 @@ use axum::{
 use filter::ImageFilter;
 use serde_json::{Value, json};
 use shoal_common::spawn_blocking;
-use shoal_images::{Export, Image, ImageStore, Reference, Removed};
+use shoal_images::{Cancel, Export, Image, ImageStore, LoadedImage, Reference, Removed};
 use shoal_model::Timestamp;
 use shoal_model::binds::FilesImage;
 use shoal_registry::{Platform, PushRequest, Pusher};
 use shoal_roles::Scope;
+use uploads::Uploads;
 
 /// First API version with the filter `reference`. Clients of earlier ones send a name in `filter`.
 const HAS_REFERENCE: ApiVersion = ApiVersion(1, 25);
@@ -57,6 +59,8 @@ const COUNTS_CONTAINERS: ApiVersion = ApiVersion(1, 51);
 /// Number of results of a search (Docker's default and maximum).
 const SEARCH_LIMIT: usize = 25;
 const MAX_SEARCH_LIMIT: usize = 100;
+
+static UPLOADS: Uploads<Vec<LoadedImage>> = Uploads::new();
 
 pub(super) fn routes() -> Router<ApiContext> {
     Router::new()
@@ -157,11 +161,16 @@ async fn load(
     limits: Limits,
     client: Option<Extension<ClientConnection>>,
     params: Params,
+    headers: HeaderMap,
     body: Body,
 ) -> Answer {
     if params.get("platform").is_some() {
         drop(params::buffer(body).await);
         return Err(ApiError::unsupported("loading one platform of an image (platform) is"));
+    }
+    let upload_id = uploads::id(&headers)?;
+    if let Some(id) = upload_id.filter(|_| params.flag("pause")) {
+        return Ok(ok(json!({ "Received": UPLOADS.pause(id).await })));
     }
     let images = ctx.images.clone();
     let admit = move |name: &Reference| {
@@ -169,10 +178,13 @@ async fn load(
         let verdict = ctx.read(|state| Scope::new(state, permit).check_image_name(name));
         verdict.map_err(|error| error.message)?.map_err(|why| forbidden(permit, why).message)
     };
-    let load = transfer::receive(body, client, move |archive, cancel| {
-        images.load_admitted(archive, cancel, &admit)
-    });
-    let loaded = match load.await {
+    let work = move |archive, cancel: &Cancel| images.load_admitted(archive, cancel, &admit);
+    let loaded = match (upload_id, params.number("from")?) {
+        (Some(id), Some(from)) => UPLOADS.resume(id, from, body).await,
+        (Some(id), None) => UPLOADS.begin(id, body, work).await,
+        (None, _) => transfer::receive(body, client, work).await,
+    };
+    let loaded = match loaded {
         Ok(loaded) => loaded,
         Err(refusal) if refusal.status == StatusCode::FORBIDDEN => return Err(refusal),
         // As in Docker, the status is 200 and the message says why. Clients look for it there.

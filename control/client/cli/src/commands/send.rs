@@ -1,21 +1,17 @@
 //! `image send`: takes an image from this machine's Docker or Podman to the cluster.
+mod load;
 mod saved;
 
-use super::{
-    archive::with_tag,
-    messages::{self, Shown},
-    upload,
-};
+use super::archive::with_tag;
 use crate::{
     args::{LocalEngine, SendFrom, SendImages},
     client::Client,
     error::{CliError, CliResult},
-    text::{self, at, escape, list, size},
+    text::{at, escape, list},
 };
 use saved::Saved;
 use serde_json::{Value, json};
 use std::{
-    collections::BTreeSet,
     io,
     process::{Command, Stdio},
     sync::Arc,
@@ -62,38 +58,8 @@ pub(super) async fn send(
         architecture: at(&saved.config, "/architecture").to_owned(),
     };
     check_architecture(client, image, &placed.architecture).await?;
-    let all = BTreeSet::from_iter(saved.layers.iter().map(|(id, _)| id.clone()));
-    let missing = match client.post_json("/shoal/layers/missing", &all).await {
-        // An earlier version needs all of them.
-        Err(error) if error.is_not_found() => all.clone(),
-        missing => missing?,
-    };
-    println!("Sending {image}: {} of {} layers", missing.len(), all.len());
-    let load = async |wanted: BTreeSet<String>| {
-        let (saved, name) = (Arc::clone(&saved), placed.name.clone());
-        let announce = |id: &str, bytes: u64| {
-            println!(
-                "  {}: {}",
-                text::id(id.trim_start_matches("sha256:"), false),
-                size(bytes.cast_signed())
-            );
-        };
-        let write = move |out: &mut dyn io::Write| saved.write(out, &name, wanted, announce);
-        messages::show(
-            upload::written(client, "/images/load?quiet=1", &[], write).await?,
-            Shown::Output,
-        )
-        .await
-    };
-    let has_left_out = missing.len() < all.len();
-    match load(missing).await {
-        // A layer was pruned meanwhile.
-        Err(error) if has_left_out && error.to_string().contains("is missing from the archive") => {
-            load(all).await
-        }
-        loaded => loaded,
-    }
-    .map(|()| placed)
+    load::load(client, image, &saved, &placed.name).await?;
+    Ok(placed)
 }
 
 /// The manifest may be the last file of the archive, so all of it goes to a file without a name first.

@@ -75,10 +75,30 @@ pub(crate) async fn written(
     headers: &[(HeaderName, &str)],
     write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> CliResult<Response<Incoming>> {
+    let taken = Arc::new(AtomicUsize::new(0));
+    match written_after(0, client, path, headers, Arc::clone(&taken), write).await {
+        Err(CliError::Connect { host, reason }) if taken.load(Relaxed) > BUFFERED => {
+            Err(CliError::io(format!("the connection to {host} broke during the upload"), reason))
+        }
+        response => response,
+    }
+}
+
+/// The same without the first `skip` bytes of the body. `taken` counts the chunks that the connection
+/// has asked for. A broken connection is a [`CliError::Connect`].
+pub(crate) async fn written_after(
+    skip: u64,
+    client: &Client,
+    path: &str,
+    headers: &[(HeaderName, &str)],
+    taken: Arc<AtomicUsize>,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
+) -> CliResult<Response<Incoming>> {
     let ((sender, chunks), is_local) = (mpsc::channel(QUEUE), is_local(client));
     let (failure, mut failed) = tokio::sync::oneshot::channel();
     spawn_blocking(move || {
-        let mut out = BufWriter::with_capacity(CHUNK, Writer(sender.clone()));
+        let mut out =
+            BufWriter::with_capacity(CHUNK, Skipping { skip, out: Writer(sender.clone()) });
         let result = if is_local {
             write(&mut out)
         } else {
@@ -93,18 +113,33 @@ pub(crate) async fn written(
             drop((failure.send(error), sender.blocking_send(Err(kind.into()))));
         }
     });
-    let taken = Arc::new(AtomicUsize::new(0));
-    let body = unfold((chunks, Arc::clone(&taken)), async |(mut chunks, taken)| {
+    let body = unfold((chunks, taken), async |(mut chunks, taken)| {
         taken.fetch_add(1, Relaxed);
         Some((chunks.recv().await?, (chunks, taken)))
     });
-    let response = match client.upload_with(hyper::Method::POST, path, headers, body).await {
-        Err(CliError::Connect { host, reason }) if taken.load(Relaxed) > BUFFERED => {
-            Err(CliError::io(format!("the connection to {host} broke during the upload"), reason))
-        }
-        response => response,
-    };
+    let response = client.upload_with(hyper::Method::POST, path, headers, body).await;
     failed
         .try_recv()
         .map_or(response, |error| Err(CliError::io("cannot read the data to upload", error)))
+}
+
+/// Leaves out the first bytes.
+struct Skipping<W> {
+    skip: u64,
+    out: W,
+}
+
+impl<W: Write> Write for Skipping<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.skip == 0 {
+            return self.out.write(bytes);
+        }
+        let skipped = self.skip.min(bytes.len() as u64);
+        self.skip -= skipped;
+        Ok(skipped as usize)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
 }

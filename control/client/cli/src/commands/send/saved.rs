@@ -1,5 +1,6 @@
 //! The archive of `docker save` or `podman save` in a file, and a smaller one made from it.
 use crate::commands::upload::append;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use shoal_common::clean_path;
@@ -17,7 +18,7 @@ type Place = (u64, u64);
 
 /// The first image of an archive.
 pub(super) struct Saved {
-    file: File,
+    file: Mutex<File>,
     config_json: Vec<u8>,
     /// Its configuration.
     pub(super) config: Value,
@@ -25,9 +26,24 @@ pub(super) struct Saved {
     pub(super) layers: Vec<(String, Place)>,
 }
 
-fn part(mut file: &File, (offset, length): Place) -> io::Result<impl Read> {
-    file.seek(SeekFrom::Start(offset))?;
-    Ok(file.take(length))
+/// Reads from its own offset, because an interrupted upload may still be reading the same file.
+struct Part<'a> {
+    file: &'a Mutex<File>,
+    offset: u64,
+}
+
+impl Read for Part<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut file = self.file.lock();
+        file.seek(SeekFrom::Start(self.offset))?;
+        let length = file.read(buffer)?;
+        self.offset += length as u64;
+        Ok(length)
+    }
+}
+
+fn part(file: &Mutex<File>, (offset, length): Place) -> impl Read {
+    Part { file, offset }.take(length)
 }
 
 /// The files by their paths. A layer that an image has twice is a link to its first copy.
@@ -56,6 +72,7 @@ fn places(mut file: &File) -> io::Result<BTreeMap<String, Place>> {
 impl Saved {
     pub(super) fn read(file: File) -> io::Result<Saved> {
         let places = places(&file)?;
+        let file = Mutex::new(file);
         let place = |name: &Value| {
             let name = name.as_str().unwrap_or_default();
             let found = places.get(&clean_path(&format!("/{name}"))).copied();
@@ -65,7 +82,7 @@ impl Saved {
         };
         let metadata = |name: &Value| {
             let mut bytes = Vec::new();
-            part(&file, place(name)?)?.take(MAX_METADATA).read_to_end(&mut bytes)?;
+            part(&file, place(name)?).take(MAX_METADATA).read_to_end(&mut bytes)?;
             io::Result::Ok((serde_json::from_slice::<Value>(&bytes)?, bytes))
         };
         let manifest = &metadata(&"manifest.json".into())?.0[0];
@@ -83,14 +100,13 @@ impl Saved {
         format!("sha256:{}", hex::encode(Sha256::digest(&self.config_json)))
     }
 
-    /// Writes an archive that has the image under this name, and only the `wanted` layers. `announce`
-    /// gets the diff id and the size of each before it is written.
+    /// Writes an archive that has the image under this name, and only the `wanted` layers. The same
+    /// arguments give the same bytes.
     pub(super) fn write(
         &self,
         out: impl Write,
         name: &str,
         mut wanted: BTreeSet<String>,
-        announce: impl Fn(&str, u64),
     ) -> io::Result<()> {
         let file_of =
             |id: &str| format!("{}.tar", id.replace(|c: char| !c.is_ascii_alphanumeric(), "-"));
@@ -104,8 +120,7 @@ impl Saved {
             append(&mut tar, name, content.len() as u64, content)?;
         }
         for (id, place) in self.layers.iter().filter(|(id, _)| wanted.remove(id)) {
-            announce(id, place.1);
-            append(&mut tar, &file_of(id), place.1, part(&self.file, *place)?)?;
+            append(&mut tar, &file_of(id), place.1, part(&self.file, *place))?;
         }
         tar.into_inner()?.flush()
     }
@@ -134,7 +149,7 @@ mod tests {
             append(&mut tar, name, content.len() as u64, content.as_bytes()).unwrap();
         }
         let (saved, mut out) = (Saved::read(tar.into_inner().unwrap()).unwrap(), Vec::new());
-        saved.write(&mut out, "shop_web:1", ["app".to_owned()].into(), |_, _| ()).unwrap();
+        saved.write(&mut out, "shop_web:1", ["app".to_owned()].into()).unwrap();
         let count = |text: &str| String::from_utf8_lossy(&out).matches(text).count();
         assert_eq!(["of-app", "of-base", &config, "shop_web:1"].map(count), [1, 0, 1, 1]);
         assert!(Saved::read(tempfile::tempfile().unwrap()).is_err());
