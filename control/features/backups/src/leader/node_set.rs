@@ -49,6 +49,11 @@ impl<'a> NodeSet<'a> {
         Ok(reports)
     }
 
+    /// Begins a set for a restore. It is not resumable, so that no backup replaces it.
+    pub(super) async fn open_empty(&mut self) -> Result<(), Failure> {
+        self.post::<Captured>("?sequence=0", &[]).await.map(drop)
+    }
+
     /// The command that downloads the archive of a part, through outages if the node supports that.
     pub(super) fn download(&self, part: usize) -> Result<Vec<OsString>, String> {
         self.archive(if self.is_resumable { "download" } else { "get" }, part)

@@ -68,7 +68,7 @@ impl Runner {
         there: &RestoreRequest,
     ) -> Result<Vec<String>, Failure> {
         let mut copies = NodeSet::new(self, &plan.node);
-        copies.open(&[], 0).await?;
+        copies.open_empty().await?;
         for (index, step) in plan.steps.iter().enumerate() {
             self.feed(&step.snapshot, &copies.archive("put", index)?).await?;
         }
