@@ -145,6 +145,8 @@ fn backups_are_made_tested_and_thinned_out_and_each_failure_is_named() {
             "mv {location} {location}.away; cd volumes/data; mv away _data; echo second >_data/row"
         ),
     );
+    // The node may have reported the volume as missing meanwhile, and needs a moment to correct that.
+    sh_until(one, "! shoal backup run data 2>&1", "there is no repository");
     sh_fails(one, "shoal backup run data", "there is no repository");
     let failed = advised(one, "backup-failed", "volume data").saying("there is no repository");
     sh(one, &format!("mv -T {location}.away {location}"));
