@@ -178,8 +178,8 @@ pub(crate) struct DaemonArguments {
     /// with label shoal.lb.transport=direct between nodes without the tunnel
     #[arg(long)]
     pub(crate) xdp: bool,
-    /// Apply the host's firewall to published ports, as for any server on the host. Default: true,
-    /// unless the node was installed with version 0.2 or earlier
+    /// Apply the host's firewall to published ports, as for any server on the host. Default: true
+    /// on a new node; an upgrade keeps a node's default
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub(crate) host_firewall: Option<bool>,

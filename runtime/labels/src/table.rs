@@ -262,7 +262,7 @@ labels! {
             "tasks [do not wait for the node](../data/volumes.md#which-tasks-stay) that has the volume";
         BINDS "shoal.binds" [Service] PLAIN Free Words(Binds::WORDS), "`keep` with `shoal stack deploy`, else `free`",
             "whether a single replica stays on the node that has its [writable host paths](../data/bind-mounts.md#absolute-paths)";
-        ANONYMOUS "shoal.volume.anonymous" [Service] PLAIN Free Words(Anonymous::WORDS), "`keep` with `shoal stack deploy`, else `renew`",
+        ANONYMOUS "shoal.volume.anonymous" [Service] PLAIN Free Words(Anonymous::WORDS), "`keep` with `shoal stack deploy`, except for jobs and `start-first`; else `renew`",
             "whether a task gets its predecessor's [anonymous volumes](../data/bind-mounts.md#anonymous-volumes)";
         CERTIFICATE "shoal.http.certificate" [Secret] PLAIN Admin FLAG, "`false`",
             "the proxy serves the [certificate and key](../ingress/certificates.md) in it";

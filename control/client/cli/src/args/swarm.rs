@@ -14,8 +14,8 @@ pub enum SwarmCommand {
     Ca(SwarmCa),
     /// Display or change the data format of the swarm's state
     Format {
-        /// Format to switch to: 6 supports 0.3.0 managers; 7 is selected automatically a day after
-        /// all managers are upgraded
+        /// Format to switch to: 7 is selected automatically a day after all managers are upgraded;
+        /// 6 is for managers that cannot read 7
         #[arg(value_parser = clap::value_parser!(u32).range(6..=7))]
         number: Option<u32>,
     },
