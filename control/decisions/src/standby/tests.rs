@@ -108,7 +108,7 @@ fn a_former_writer_keeps_its_volume_as_replaced_only_if_the_standby_has_it_now()
     assert_eq!(replaced(&world), BTreeSet::new());
 
     let (mut world, _, reports) = paired("shoal.standby=1m");
-    world.set_node("n1", |node| node.status.state = shoal_model::NodeState::Down);
+    world.set_node("n1", |node| node.status.state = NodeState::Down);
     world.apply(take_over(&world.state, &reports, "rows", world.now).unwrap());
     let pair = planned(&mut world, &reports);
     world.give_volume("n2");
