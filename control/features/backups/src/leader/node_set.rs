@@ -15,7 +15,7 @@ const COPY_TIME: Duration = Duration::from_secs(3 * 3_600);
 /// A longer response of a node is an error, bytes.
 const MAX_RESPONSE: u64 = 64 << 10;
 
-/// Time for the node to delete a set. It also does so by itself, later.
+/// Time for the node to delete a set. If this request fails, the set expires automatically.
 const CLOSE_TIME: Duration = Duration::from_secs(10);
 
 /// Dropping this makes the node delete its copies: at once, unless they are resumable.

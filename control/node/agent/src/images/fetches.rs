@@ -93,7 +93,7 @@ impl Fetches {
         result.await.map_err(|_| Aborted)
     }
 
-    /// The lock of an image, for a caller that fetches it by itself.
+    /// The lock of an image, for a caller that runs its own fetch.
     pub(crate) fn of(&self, wanted: Wanted) -> Arc<tokio::sync::Mutex<Option<Instant>>> {
         self.flights.of(wanted)
     }

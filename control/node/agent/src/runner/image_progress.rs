@@ -22,7 +22,7 @@ impl RunnerContext {
         }
     }
 
-    /// The task may go on waiting for something else.
+    /// The task may continue to wait for something else.
     pub(super) fn end_image_progress(&self, task: &str) {
         if self.reports.get(task).is_some_and(|status| status.message.starts_with(FETCHING_IMAGE)) {
             self.report(task, TaskState::Preparing, "preparing", None, None);

@@ -59,7 +59,7 @@ impl<T: Send> Uploads<T> {
         Uploads(Mutex::new(BTreeMap::new()))
     }
 
-    /// Passes the body, and those of later requests, to `work`. The last request gets the result.
+    /// Passes the bodies of this and later requests to `work`. The last request gets the result.
     pub(super) async fn begin(
         &'static self,
         id: &str,
