@@ -3,11 +3,18 @@
 //!
 //! ```text
 //! table ip shoal {
-//!     chain input { type filter hook input priority 2147483646; TAGGED dup to 127.0.0.1 device lo drop }
+//!     chain input {
+//!         type filter hook input priority 2147483646
+//!         TAGGED iif != lo dup to 127.0.0.1 device lo drop
+//!         TAGGED drop
+//!     }
 //!     chain reassembly { meta l4proto udp tproxy to :1 }
 //!     chain precedence { type nat hook prerouting priority -110; TAGGED dnat to ip daddr }
 //! }
 //! ```
+//!
+//! A copy keeps its tag, and reaches the chain again if the loopback device has lost its program. The first
+//! rule must not match it, or one packet would circle for ever. The second rule drops it.
 //!
 //! Only IPv4 has the last two chains. No packet reaches the second one. Its rule makes netfilter reassemble
 //! datagrams, as connection tracking does at a higher cost. The kernel sets "don't fragment" in a copy,
@@ -56,6 +63,11 @@ const GET_RULE: u16 = SUBSYSTEM << 8 | 7;
 /// `NF_INET_PRE_ROUTING`, `NF_INET_LOCAL_IN`.
 const PREROUTING_HOOK: u32 = 0;
 const INPUT_HOOK: u32 = 1;
+/// The loopback device's index in every namespace (`LOOPBACK_IFINDEX`).
+const LOOPBACK: u32 = 1;
+/// Rules in a chain that makes copies. A chain with another number is replaced, such as that of a
+/// release up to 0.6.0, whose single rule matches its own copies.
+const COPYING_RULES: usize = 2;
 
 /// A packet's priority has `value` in the bits of `mask`.
 #[derive(Clone, Copy, Debug)]
@@ -100,15 +112,23 @@ pub fn set_precedence_over_nat(tag: Option<PriorityTag>) -> Result<(), LinksErro
 
 fn set(family: u8, tag: Option<PriorityTag>) -> io::Result<()> {
     let socket = connect()?;
-    if count_rules(&socket, family, TABLE, INPUT)? == usize::from(tag.is_some()) {
+    let found = count_rules(&socket, family, TABLE, INPUT)?;
+    let wanted = if tag.is_some() { COPYING_RULES } else { 0 };
+    if found == wanted {
         return Ok(());
     }
+    tracing::debug!(family, found, wanted, "replacing the firewall's rules for published ports");
     let table = attribute(1, TABLE);
     // Only a table that exists can be deleted.
     let mut steps = vec![(NEW_TABLE, table.clone()), (DELETE_TABLE, table.clone())];
     let Some(tag) = tag else { return transact(&socket, family, &steps) };
     let input = base_chain(TABLE, INPUT, b"filter\0", INPUT_HOOK, LAST);
-    steps.extend([(NEW_TABLE, table.clone()), input, rule(TABLE, INPUT, &returning(family, tag))]);
+    steps.extend([
+        (NEW_TABLE, table.clone()),
+        input,
+        rule(TABLE, INPUT, &returning(family, tag)),
+        rule(TABLE, INPUT, &discarding(tag)),
+    ]);
     transact(&socket, family, &steps)?;
     if family == IPV4 {
         let chain = [table, attribute(3, REASSEMBLY)].concat();
@@ -166,16 +186,34 @@ fn returning(family: u8, tag: PriorityTag) -> Vec<Vec<u8>> {
         IPV4 => Ipv4Addr::LOCALHOST.octets().to_vec(),
         _ => Ipv6Addr::LOCALHOST.octets().to_vec(),
     };
-    [has_tag(tag), vec![load(1, &loopback), load(2, &1_u32.to_ne_bytes())], diverting()].concat()
+    let target = vec![load(1, &loopback), load(2, &LOOPBACK.to_ne_bytes())];
+    [has_tag(tag), is_not_from_loopback(), target, diverting()].concat()
+}
+
+/// Expressions that end a rule if the packet came by the loopback device.
+fn is_not_from_loopback() -> Vec<Vec<u8>> {
+    const INCOMING_INTERFACE: u32 = 4;
+    const NOT_EQUAL: u32 = 1;
+    let loopback = nested(3, &[attribute(1, &LOOPBACK.to_ne_bytes())]);
+    vec![
+        expression("meta", &[number(1, 1), number(2, INCOMING_INTERFACE)]),
+        expression("cmp", &[number(1, 1), number(2, NOT_EQUAL), loopback]),
+    ]
+}
+
+/// Drops a packet with the tag.
+fn discarding(tag: PriorityTag) -> Vec<Vec<u8>> {
+    [has_tag(tag), vec![drop_verdict()]].concat()
 }
 
 /// Sends a copy to the address in register 1 and the interface in register 2, and drops the packet.
 fn diverting() -> Vec<Vec<u8>> {
+    vec![expression("dup", &[number(1, 1), number(2, 2)]), drop_verdict()]
+}
+
+fn drop_verdict() -> Vec<u8> {
     let drop = nested(2, &[nested(2, &[number(1, 0)])]);
-    vec![
-        expression("dup", &[number(1, 1), number(2, 2)]),
-        expression("immediate", &[number(1, 0), drop]),
-    ]
+    expression("immediate", &[number(1, 0), drop])
 }
 
 /// Loads the destination, the 4 bytes at 16 of the network header, and translates to it.

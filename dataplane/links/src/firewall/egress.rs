@@ -5,13 +5,18 @@
 //! table ip shoal_egress {
 //!     chain prerouting {
 //!         type filter hook prerouting priority -2147483647
-//!         TAGGED meta pkttype set host dup to @ll,16,32 device @ll,64,32 drop
+//!         TAGGED @ll,0,8 1 meta pkttype set host dup to @ll,16,32 device @ll,64,32 drop
+//!         TAGGED drop
 //!     }
 //! }
 //! ```
+//!
+//! A copy that leaves by the loopback device comes back with its tag. It has a new link header, so the
+//! first rule cannot match it.
 use super::{
-    DELETE_TABLE, IPV4, IPV6, NEW_TABLE, PREROUTING_HOOK, PriorityTag, attribute, base_chain,
-    connect, count_rules, diverting, expression, has_tag, load, number, rule, transact,
+    COPYING_RULES, DELETE_TABLE, IPV4, IPV6, NEW_TABLE, PREROUTING_HOOK, PriorityTag, attribute,
+    base_chain, connect, count_rules, discarding, diverting, equals, expression, has_tag, load,
+    number, rule, transact,
 };
 use crate::{LinksError, has_ipv6};
 use std::io;
@@ -20,6 +25,8 @@ const TABLE: &[u8] = b"shoal_egress\0";
 const CHAIN: &[u8] = b"prerouting\0";
 /// Before all rules of the operator, and before connection tracking.
 const FIRST: i32 = i32::MIN + 1;
+/// First byte of the link header that the programs write: that of a group's MAC address.
+const GROUP: u8 = 1;
 
 /// How the programs hand over a packet.
 #[derive(Clone, Copy, Debug)]
@@ -43,14 +50,22 @@ pub fn set_egress_rule(wanted: Option<EgressRule>) -> Result<(), LinksError> {
 
 fn set(family: u8, wanted: Option<EgressRule>) -> io::Result<()> {
     let socket = connect()?;
-    if count_rules(&socket, family, TABLE, CHAIN)? == usize::from(wanted.is_some()) {
+    let found = count_rules(&socket, family, TABLE, CHAIN)?;
+    let rules = if wanted.is_some() { COPYING_RULES } else { 0 };
+    if found == rules {
         return Ok(());
     }
+    tracing::debug!(family, found, wanted = rules, "replacing the firewall's rules for egress");
     let table = attribute(1, TABLE);
     let mut steps = vec![(NEW_TABLE, table.clone()), (DELETE_TABLE, table.clone())];
     if let Some(wanted) = wanted {
         let chain = base_chain(TABLE, CHAIN, b"filter\0", PREROUTING_HOOK, FIRST);
-        steps.extend([(NEW_TABLE, table), chain, rule(TABLE, CHAIN, &sending(family, wanted))]);
+        steps.extend([
+            (NEW_TABLE, table),
+            chain,
+            rule(TABLE, CHAIN, &sending(family, wanted)),
+            rule(TABLE, CHAIN, &discarding(wanted.tag)),
+        ]);
     }
     transact(&socket, family, &steps)
 }
@@ -67,6 +82,8 @@ fn sending(family: u8, wanted: EgressRule) -> Vec<Vec<u8>> {
         )
     };
     let actions = vec![
+        read(1, LINK_HEADER, 0, 1),
+        equals(&[GROUP]),
         // The kernel sends no ICMP error about a frame for a group.
         load(1, &[FOR_THIS_HOST]),
         expression("meta", &[number(2, PACKET_TYPE), number(3, 1)]),

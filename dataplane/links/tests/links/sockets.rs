@@ -13,7 +13,7 @@ const GONE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 const THERE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 3));
 
 /// Runs a test in a namespace of its own.
-fn isolated(name: &str, test: impl FnOnce() + Send) {
+pub(crate) fn isolated(name: &str, test: impl FnOnce() + Send) {
     let dir = std::env::temp_dir().join(format!("shoal-sockets-{name}-{}", std::process::id()));
     let netns = NetNs::create(&dir.join("host")).expect("needs CAP_SYS_ADMIN");
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
