@@ -180,7 +180,7 @@ fn check_directory(container: &Container, cwd: &str) -> Result<(), RuntimeError>
 /// Finds a user by the files in a container's root.
 fn find_user(shared: &Shared, container: &Container, name: &str) -> Result<User, RuntimeError> {
     let stored = container.stored();
-    let image = shared.images.resolve(&stored.image_id)?;
+    let image = shared.images.resolve_held(&stored.image_id)?;
     let rootfs = shared.images.prepare(&image, container.id())?;
     user::resolve_in(&rootfs, name, &stored.spec.groups).map_err(|reason| RuntimeError::Exec {
         reason,

@@ -22,8 +22,12 @@ pub(crate) fn resolve(images: &ImageStore, mounts: &mut [Mount]) -> Result<(), R
     for mount in mounts {
         let Mount::Image(mount) = mount else { continue };
         // A mount that was taken from another container has its image already.
-        let reference = if mount.id.is_empty() { &mount.image } else { &mount.id };
-        mount.id = images.resolve(reference)?.id;
+        let image = if mount.id.is_empty() {
+            images.resolve(&mount.image)?
+        } else {
+            images.resolve_held(&mount.id)?
+        };
+        mount.id = image.id;
     }
     Ok(())
 }
@@ -45,7 +49,7 @@ pub(crate) fn attach(
 ) -> Result<BTreeMap<usize, PathBuf>, RuntimeError> {
     let mut paths = BTreeMap::new();
     for (n, mount) in image_mounts(&spec.mounts) {
-        let image = images.resolve(&mount.id)?;
+        let image = images.resolve_held(&mount.id)?;
         let mut path = images.prepare_files(&image, &snapshot(&spec.id, n))?;
         if let Some(subpath) = mount.subpath.as_deref().filter(|path| !path.is_empty()) {
             let pins = volumes::pins(dirs);

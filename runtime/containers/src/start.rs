@@ -255,7 +255,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
     check_netns(spec)?;
     check_parameters(spec)?;
     memory::check(dirs, &spec.id, &spec.files)?;
-    let image = shared.images.resolve(&stored.image_id)?;
+    let image = shared.images.resolve_held(&stored.image_id)?;
     let rootfs = match spec.temporary {
         true => shared.images.prepare_temporary(&image, &spec.id)?,
         false => shared.images.prepare(&image, &spec.id)?,

@@ -99,7 +99,7 @@ pub(crate) async fn first_process(container: &Container) -> Option<i32> {
 
 /// The image of a container.
 pub(crate) fn image_of(shared: &Shared, container: &Container) -> Result<Image, RuntimeError> {
-    Ok(shared.images.resolve(&container.stored().image_id)?)
+    Ok(shared.images.resolve_held(&container.stored().image_id)?)
 }
 
 impl View {

@@ -56,7 +56,7 @@ impl ImageStore {
     /// Makes an image from what a container has written, and returns its id. The container should
     /// not write meanwhile.
     pub fn commit_container(&self, commit: &Commit) -> Result<String, ImageError> {
-        let parent = self.resolve(&commit.parent)?;
+        let parent = self.resolve_held(&commit.parent)?;
         let intake = Intake::new(self, Cancel::default());
         for layer in &parent.layers {
             if intake.has_layer(layer)?.is_none() {

@@ -63,6 +63,10 @@ pub(crate) struct Record {
 pub(crate) struct Index {
     /// By `sha256:…`.
     pub(crate) images: BTreeMap<String, Record>,
+    /// Images that were removed by force while stopped containers used them, by id. Only these
+    /// containers can reach them, and they are deleted with the last one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) retained: BTreeMap<String, Record>,
     /// Normal name with tag → image id.
     pub(crate) tags: BTreeMap<String, String>,
     /// `repository@sha256:…` → image id.
@@ -81,6 +85,11 @@ pub(crate) struct Index {
 }
 
 impl Index {
+    /// The record of an image whose files are stored, even if it is only retained.
+    pub(crate) fn record(&self, id: &str) -> Option<&Record> {
+        self.images.get(id).or_else(|| self.retained.get(id))
+    }
+
     /// Finds an image as Docker does: full id, then name, then unique id prefix.
     pub(crate) fn resolve(&self, text: &str) -> Result<&str, ImageError> {
         let bare = text.strip_prefix("sha256:").unwrap_or(text);
@@ -174,14 +183,15 @@ impl Index {
             .map(|(id, _)| id.clone())
             .collect();
         self.images.retain(|id, _| !lost.contains(id));
+        self.retained.retain(|id, _| !lost.contains(id));
         self.forget_absent();
         !lost.is_empty()
     }
 
-    /// Removes the names and marks of images that are not in `images`.
+    /// Removes the names of images that are not in `images`, and the marks of those that are not stored.
     pub(crate) fn forget_absent(&mut self) {
         let images = &self.images;
-        self.unsynced.retain(|id, _| images.contains_key(id));
+        self.unsynced.retain(|id, _| images.contains_key(id) || self.retained.contains_key(id));
         self.tags.retain(|_, id| images.contains_key(id));
         self.digests.retain(|_, id| images.contains_key(id));
         self.forget_pulled();
@@ -197,9 +207,10 @@ impl Index {
         familiar(&self.digests, id)
     }
 
-    /// Layers that at least one image uses.
+    /// Layers that at least one image uses, including the retained images.
     pub(crate) fn layers_in_use(&self) -> BTreeSet<&str> {
-        self.images.values().flat_map(|r| r.layers.iter().map(String::as_str)).collect()
+        let records = self.images.values().chain(self.retained.values());
+        records.flat_map(|record| record.layers.iter().map(String::as_str)).collect()
     }
 }
 
@@ -247,6 +258,17 @@ mod tests {
         assert_eq!(tags("x:2"), [Some("x:2".to_owned())]);
         assert_eq!((tags("aa1"), tags(&aa1)), (vec![None], vec![None]));
         assert!(index.exported("x:3").is_err() && index.exported("y").is_err());
+    }
+
+    #[test]
+    fn a_retained_image_that_was_never_synced_is_lost_in_a_power_cut() {
+        let mut index = Index::default();
+        index.retained.insert("id".into(), Record { layers: vec!["layer".into()], size: 0 });
+        index.unsynced.insert("id".into(), "first:0".into());
+        assert!(!index.forget_lost("first"));
+        assert_eq!(index.layers_in_use(), ["layer"].into());
+        assert!(index.forget_lost("second"));
+        assert!(index.layers_in_use().is_empty());
     }
 
     #[test]

@@ -164,7 +164,9 @@ impl<S: Deref<Target = ImageStore>> Intake<S> {
                 })?;
             }
             let path = self.store.config_path(&id);
-            let known = index.images.insert(id.clone(), Record { layers, size }).is_some();
+            let known = index.record(&id).is_some();
+            index.retained.remove(&id);
+            index.images.insert(id.clone(), Record { layers, size });
             if early && !known {
                 // The sync of the layers includes this file.
                 let written = replace_file(&path, &image.config_json, Durability::ProcessEnd);

@@ -53,6 +53,10 @@ pub(crate) fn read(root: &Path) -> Result<(Index, Option<Recovery>), ImageError>
     let copy = JsonFile::new(&copy, OnDamage::Ignore).read::<Index>().at("read", &copy)?;
     let recovery = if copy.is_some() { Recovery::Complete } else { Recovery::WithoutNames };
     let mut index = Index { images, ..copy.unwrap_or_default() };
+    let was_retained = std::mem::take(&mut index.retained);
+    for id in was_retained.keys() {
+        index.retained.extend(index.images.remove_entry(id));
+    }
     index.forget_absent();
     Ok((index, Some(recovery)))
 }

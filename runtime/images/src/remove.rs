@@ -112,7 +112,8 @@ impl ImageStore {
 
     /// Removes a name, and the image with its last name. An id removes the image with all its
     /// names, if these count as one name or with `force`. The removal is refused while a container
-    /// uses the image; with `force`, only while a running container does.
+    /// uses the image; with `force`, only while a running container does. Stopped containers keep the
+    /// image's files until the last of them is released.
     pub fn remove(&self, reference: &str, force: bool) -> Result<Vec<Removed>, ImageError> {
         let labels = self.labels(reference);
         let (id, done) = self.remove_from_index(reference, force)?;
@@ -169,12 +170,45 @@ impl ImageStore {
                 }
             }
         }
+        if !users.is_empty() {
+            tracing::debug!(id, containers = users.len(), "keeping the files of a removed image");
+            index.retained.extend(index.images.remove_entry(&id));
+        }
         forget(&mut index, &id, &mut done);
         self.commit(index.clone())?;
         let trash = self.sweep(&index)?;
         drop(writer);
         trash.delete();
         Ok((id, done))
+    }
+
+    /// Deletes the retained images that no container uses any more. A failure is only logged: it must
+    /// not keep a container from being removed, and the next call tries again.
+    pub(crate) fn delete_unheld(&self) {
+        if self.index().retained.is_empty() {
+            return;
+        }
+        if let Err(error) = self.try_delete_unheld() {
+            tracing::warn!(%error, "cannot delete the files of a removed image");
+        }
+    }
+
+    fn try_delete_unheld(&self) -> Result<(), ImageError> {
+        let writer = self.writer();
+        let used = self.used()?;
+        let mut index = self.index().clone();
+        let before = index.retained.len();
+        index.retained.retain(|id, _| used.contains(id));
+        let images = before - index.retained.len();
+        if images == 0 {
+            return Ok(());
+        }
+        tracing::debug!(images, "deleting removed images whose last containers are gone");
+        self.commit(index.clone())?;
+        let trash = self.sweep(&index)?;
+        drop(writer);
+        trash.delete();
+        Ok(())
     }
 }
 

@@ -114,6 +114,7 @@ impl ImageStore {
         }
         store.sync()?;
         store.sweep(&store.index())?.delete();
+        store.delete_unheld();
         Ok(store)
     }
 
@@ -195,6 +196,16 @@ impl ImageStore {
         let index = self.index().clone();
         let id = index.resolve(reference)?;
         self.image(&index, id)
+    }
+
+    /// Like [`resolve`](Self::resolve), for the image of an existing container. By its id, this also
+    /// finds an image that was removed by force.
+    pub fn resolve_held(&self, reference: &str) -> Result<Image, ImageError> {
+        let index = self.index().clone();
+        if index.retained.contains_key(reference) {
+            return self.image(&index, reference);
+        }
+        self.image(&index, index.resolve(reference)?)
     }
 
     /// Gives an image one more name. If the name pointed at another image, it now points at this
@@ -296,7 +307,7 @@ impl ImageStore {
     pub fn hold(&self, image_id: &str, container_id: &str) -> Result<(), ImageError> {
         let snapshot = Snapshot::new(&self.root.join("snapshots"), container_id)?;
         let _writer = self.writer();
-        if !self.index().images.contains_key(image_id) {
+        if self.index().record(image_id).is_none() {
             return Err(ImageError::NotFound { reference: image_id.to_owned() });
         }
         snapshot.hold(image_id)
@@ -338,7 +349,7 @@ impl ImageStore {
             return Ok(snapshot.merged());
         }
         let _writer = self.writer();
-        if !self.index().images.contains_key(&image.id) {
+        if self.index().record(&image.id).is_none() {
             return Err(ImageError::NotFound { reference: image.id.clone() });
         }
         // overlayfs refuses the same directory twice. The topmost one alone shows the same files.
@@ -359,7 +370,8 @@ impl ImageStore {
         Snapshot::new(&self.root.join("snapshots"), container_id)?.unmount()
     }
 
-    /// Unmounts a container's file system and deletes the container's writes. Idempotent.
+    /// Unmounts a container's file system and deletes the container's writes, and a removed image
+    /// that only this container has kept. Idempotent.
     pub fn release(&self, container_id: &str) -> Result<(), ImageError> {
         let snapshot = Snapshot::new(&self.root.join("snapshots"), container_id)?;
         // Without the lock: the kernel first writes all dirty data to disk, which takes long while
@@ -369,6 +381,7 @@ impl ImageStore {
         let trash = self.trash(vec![snapshot.dir().to_owned()])?;
         drop(writer);
         trash.delete();
+        self.delete_unheld();
         Ok(())
     }
 
@@ -399,10 +412,8 @@ impl ImageStore {
     }
 
     fn image(&self, index: &Index, id: &str) -> Result<Image, ImageError> {
-        let record = index
-            .images
-            .get(id)
-            .ok_or_else(|| ImageError::NotFound { reference: id.to_owned() })?;
+        let record =
+            index.record(id).ok_or_else(|| ImageError::NotFound { reference: id.to_owned() })?;
         let path = self.config_path(id);
         let bytes = fs::read(&path).at("read", &path)?;
         let damaged = |source| ImageError::DamagedStore { path: path.clone(), source };
@@ -450,7 +461,8 @@ impl ImageStore {
         let mut layers: BTreeSet<String> =
             index.layers_in_use().into_iter().filter_map(hex_of).map(str::to_owned).collect();
         layers.extend(self.pins().keys().filter_map(|l| hex_of(l)).map(str::to_owned));
-        let configs: BTreeSet<&str> = index.images.keys().filter_map(|id| hex_of(id)).collect();
+        let ids = index.images.keys().chain(index.retained.keys());
+        let configs: BTreeSet<&str> = ids.filter_map(|id| hex_of(id)).collect();
         let mut unused = Vec::new();
         let directory = self.directory("layers");
         for name in names_in(&directory)? {

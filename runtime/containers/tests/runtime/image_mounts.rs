@@ -40,6 +40,32 @@ async fn an_image_is_mounted_read_only_and_stays_as_long_as_the_container() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_container_works_after_its_images_were_removed_by_force() {
+    let home = Home::new();
+    let files: [(&str, &[u8], u32); 1] = [("srv/page", b"text", 0o644)];
+    let layer = busybox_layer(Path::new("/bin/busybox"), &files).unwrap();
+    let archive = docker_archive("pages:1", json!({ "Cmd": ["sh"] }), &[layer]).unwrap();
+    home.images.load(archive.as_slice()).unwrap();
+    let runtime = home.runtime().await;
+    let mut keeper = script("keeper", "cat /all/srv/page >>/kept");
+    keeper.mounts = vec![pages("/all", None)];
+    assert_eq!(run_to_end(&runtime, keeper).await.0, 0);
+    for image in ["pages:1", crate::common::IMAGE] {
+        home.images.remove(image, true).unwrap();
+        assert!(home.images.resolve(image).is_err());
+    }
+
+    assert_eq!(runtime.stat_path("keeper", "/kept").await.unwrap().size, 4);
+    assert!(!runtime.changes("keeper").await.unwrap().is_empty());
+    runtime.start("keeper").await.unwrap();
+    runtime.wait("keeper").await.unwrap();
+    assert_eq!(runtime.stat_path("keeper", "/kept").await.unwrap().size, 8);
+    let image_id = runtime.inspect("keeper").unwrap().image_id;
+    runtime.remove("keeper", false).await.unwrap();
+    assert!(home.images.resolve_held(&image_id).is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_part_outside_of_its_image_is_refused() {
     let home = Home::new();
     let runtime = home.runtime().await;

@@ -417,6 +417,59 @@ fn force_takes_an_image_with_all_its_names_but_not_from_under_what_runs() {
     assert_eq!(leftovers(&dir), Vec::<String>::new());
 }
 
+/// Loads busybox, gives it to stopped containers, and removes it by force. Returns its id.
+fn remove_from_under(store: &ImageStore, containers: &[&str]) -> String {
+    let id = store.load(busybox().as_slice()).unwrap()[0].id.clone();
+    for container in containers {
+        store.hold(&id, container).unwrap();
+    }
+    assert_eq!(store.remove("bb:1", true).unwrap().last(), Some(&Removed::Deleted(id.clone())));
+    id
+}
+
+#[test]
+fn a_removed_image_keeps_its_files_until_its_last_container_is_released() {
+    let (dir, store) = store();
+    let root = dir.path().join("images");
+    let id = remove_from_under(&store, &["first", "second"]);
+    assert_eq!(store.prune(|_| true).unwrap().reclaimed, 0);
+    store.release("first").unwrap();
+    drop(store);
+    for is_damaged in [false, true] {
+        if is_damaged {
+            fs::write(root.join("index.json"), "{").unwrap();
+        }
+        let store = ImageStore::open(&root).unwrap();
+        assert!(store.resolve(&id).is_err() && store.list().unwrap().is_empty());
+        let files = store.prepare(&store.resolve_held(&id).unwrap(), "second").unwrap();
+        assert_eq!(fs::read(files.join("etc/motd")).unwrap(), b"ahoy\n");
+        store.unmount("second").unwrap();
+    }
+    let store = ImageStore::open(&root).unwrap();
+    store.release("second").unwrap();
+    assert!(store.resolve_held(&id).is_err());
+    assert_eq!(leftovers(&dir), Vec::<String>::new());
+}
+
+#[test]
+fn a_removed_image_that_is_loaded_again_outlives_its_container() {
+    let (_dir, store) = store();
+    let id = remove_from_under(&store, &["user"]);
+    store.load(busybox().as_slice()).unwrap();
+    store.release("user").unwrap();
+    assert!(store.has_layer(&store.resolve(&id).unwrap().layers[0]));
+}
+
+#[test]
+fn a_removed_image_is_deleted_after_a_crash_during_the_release_of_its_container() {
+    let (dir, store) = store();
+    remove_from_under(&store, &["user"]);
+    drop(store);
+    fs::remove_dir_all(dir.path().join("images/snapshots/user")).unwrap();
+    ImageStore::open(&dir.path().join("images")).unwrap();
+    assert_eq!(leftovers(&dir), Vec::<String>::new());
+}
+
 #[test]
 fn a_digest_s_algorithm_is_no_name() {
     let (_dir, store) = store();

@@ -120,7 +120,7 @@ pub(in crate::routes) async fn views(
     let images = ctx.images.clone();
     let (configs, current) = spawn_blocking(move || {
         // Without its image, a container is shown without the image's configuration.
-        let config = |id: String| Some((images.resolve(&id).ok()?.config_json, id));
+        let config = |id: String| Some((images.resolve_held(&id).ok()?.config_json, id));
         let configs = ids.into_iter().filter_map(config);
         let configs = configs.map(|(mut json, id)| (id, Arc::new(json["config"].take())));
         let current = |name: String| Some((images.resolve(&name).ok()?.id, name));

@@ -23,7 +23,7 @@ pub(super) async fn commit(State(ctx): State<ApiContext>, params: Params, body: 
     let container = ctx.runtime.inspect(reference)?;
     let name = name(&params)?;
     let image_id = container.image_id.clone();
-    let image = blocking(&ctx, move |images| images.resolve(&image_id)).await?;
+    let image = blocking(&ctx, move |images| images.resolve_held(&image_id)).await?;
     let own = config::of_container(&container, &image.config_json["config"]);
     let created_by = own.cmd.clone().unwrap_or_default().join(" ");
     let given = given.filter(|given| *given != ContainerConfig::default());
