@@ -7,11 +7,15 @@
 //!   with snapshots of its objects and returns the events of scope `swarm` (pure).
 //! - [`follow_node`] receives those of scope `local` from the parts of the daemon that have
 //!   containers, images, volumes and networks.
+//!
+//! Both publish a little after the change, so a query waits for them with [`Events::catch_up`].
+mod catch_up;
 mod change_detector;
 mod event;
 mod of_node;
 
 use crate::backend::{Swarm, read};
+use catch_up::{CatchUp, Requests};
 use change_detector::ChangeDetector;
 use parking_lot::Mutex;
 use shoal_common::{has_panicked, tick};
@@ -46,6 +50,8 @@ pub struct Events(Arc<Hub>);
 struct Hub {
     kept: Mutex<VecDeque<Arc<Event>>>,
     subscribers: broadcast::Sender<Notice>,
+    of_node: CatchUp,
+    of_cluster: CatchUp,
 }
 
 /// What a subscriber receives.
@@ -60,7 +66,12 @@ pub(crate) enum Notice {
 impl Default for Events {
     fn default() -> Events {
         let subscribers = broadcast::Sender::new(MAX_QUEUED);
-        Events(Arc::new(Hub { kept: Mutex::default(), subscribers }))
+        Events(Arc::new(Hub {
+            kept: Mutex::default(),
+            subscribers,
+            of_node: CatchUp::default(),
+            of_cluster: CatchUp::default(),
+        }))
     }
 }
 
@@ -80,6 +91,12 @@ impl Events {
         kept.push_back(Arc::clone(&event));
         // Fails without subscribers. The event is kept in any case.
         let _ = self.0.subscribers.send(Notice::Event(event));
+    }
+
+    /// Waits until everything that has happened on this node, or in its copy of the cluster's state,
+    /// is published.
+    pub(crate) async fn catch_up(&self) {
+        tokio::join!(self.0.of_node.wait(), self.0.of_cluster.wait());
     }
 
     /// Number of present receivers.
@@ -113,8 +130,12 @@ pub(crate) fn restarted<F: Future<Output = ()>>(task: impl Fn() -> F) -> impl Fu
 /// Publishes the cluster's events while this node is a manager. Never returns.
 pub(crate) async fn follow(events: Events, swarm: Arc<dyn Swarm>) {
     let mut detector: Option<ChangeDetector> = None;
+    // Only while there is a detector, so that no query waits for a leader.
+    let mut requests: Option<Requests> = None;
     loop {
+        let request = requests.as_mut().map(Requests::latest);
         let Some((mut versions, leader)) = swarm.progress() else {
+            requests = None;
             if detector.take().is_some() {
                 // Fails without subscribers.
                 let _ = events.0.subscribers.send(Notice::Demoted);
@@ -123,7 +144,9 @@ pub(crate) async fn follow(events: Events, swarm: Arc<dyn Swarm>) {
             continue;
         };
         let version = *versions.borrow_and_update();
-        if !detector.as_ref().is_some_and(|d| d.is_current(version, leader.as_deref())) {
+        let has_changed =
+            !detector.as_ref().is_some_and(|d| d.is_current(version, leader.as_deref()));
+        if has_changed {
             // A manager that has just started applies old log entries again. They are not events.
             if detector.is_none() && swarm.catch_up().await.is_err() {
                 sleep(CHECK_INTERVAL).await;
@@ -141,9 +164,26 @@ pub(crate) async fn follow(events: Events, swarm: Arc<dyn Swarm>) {
             for event in new.unwrap_or_default() {
                 events.publish(event);
             }
+        }
+        if let Some(requests) = &requests
+            && let Some(request) = request
+        {
+            requests.answer(request);
+        }
+        if requests.is_none() && detector.is_some() {
+            requests = Some(events.0.of_cluster.requests());
+        }
+        if has_changed {
             sleep(MIN_INTERVAL).await;
         }
+        let query = async {
+            match &mut requests {
+                Some(requests) => requests.arrival().await,
+                None => std::future::pending().await,
+            }
+        };
         tokio::select! {
+            () = query => {}
             changed = versions.changed() => if changed.is_err() { sleep(MIN_INTERVAL).await },
             () = tick(CHECK_INTERVAL) => {}
         }

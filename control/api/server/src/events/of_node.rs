@@ -11,7 +11,10 @@ use shoal_network::NetworkEvent;
 use shoal_standalone::Standalone;
 use shoal_volumes::VolumeEvent;
 use std::collections::BTreeMap;
-use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::broadcast::{
+    Receiver,
+    error::{RecvError, TryRecvError},
+};
 
 /// Publishes the events of this node from now on. The future never completes.
 pub(crate) fn follow(
@@ -24,29 +27,57 @@ pub(crate) fn follow(
     let mut images = images.events();
     let mut volumes = runtime.volumes().events();
     let mut networks = standalone.network_events();
+    let mut requests = publisher.0.of_node.requests();
     async move {
+        let with_mount = |event: &VolumeEvent| {
+            let container = event.container.as_ref();
+            let container = container.and_then(|id| runtime.inspect(id).ok());
+            let mounts = container.map(|container| container.mounts).unwrap_or_default();
+            of_volume(event, mounts.iter().find(|mount| mount.name == event.name))
+        };
         loop {
             let event = tokio::select! {
                 event = containers.recv() => event.map(|event| of_container(&event)),
                 event = images.recv() => event.map(|event| of_image(&event)),
                 event = networks.recv() => event.map(|event| of_network(&event)),
-                event = volumes.recv() => event.map(|event| {
-                    let container = event.container.as_ref();
-                    let container = container.and_then(|id| runtime.inspect(id).ok());
-                    let mounts = container.map(|container| container.mounts).unwrap_or_default();
-                    of_volume(&event, mounts.iter().find(|mount| mount.name == event.name))
-                }),
+                event = volumes.recv() => event.map(|event| with_mount(&event)),
+                () = requests.arrival() => {
+                    let request = requests.latest();
+                    let mut waiting = Vec::new();
+                    waiting.extend(queued(&mut containers).map(|event| of_container(&event)));
+                    waiting.extend(queued(&mut images).map(|event| of_image(&event)));
+                    waiting.extend(queued(&mut networks).map(|event| of_network(&event)));
+                    waiting.extend(queued(&mut volumes).map(|event| with_mount(&event)));
+                    waiting.sort_by_key(|event| event.time);
+                    waiting.into_iter().for_each(|event| publisher.publish(event));
+                    requests.answer(request);
+                    continue;
+                }
             };
             match event {
                 Ok(event) => publisher.publish(event),
-                Err(RecvError::Lagged(missed)) => {
-                    tracing::warn!(missed, "this node has more events than can be published");
-                }
+                Err(RecvError::Lagged(missed)) => warn_of_loss(missed),
                 // The parts of the daemon that send events end with it.
                 Err(RecvError::Closed) => return,
             }
         }
     }
+}
+
+/// The events that wait now. Later ones are left, so that a busy sender cannot delay a query.
+fn queued<T: Clone>(receiver: &mut Receiver<T>) -> impl Iterator<Item = T> {
+    (0..receiver.len()).filter_map(|_| match receiver.try_recv() {
+        Ok(event) => Some(event),
+        Err(TryRecvError::Lagged(missed)) => {
+            warn_of_loss(missed);
+            None
+        }
+        Err(TryRecvError::Empty | TryRecvError::Closed) => None,
+    })
+}
+
+fn warn_of_loss(missed: u64) {
+    tracing::warn!(missed, "this node has more events than can be published");
 }
 
 fn event(

@@ -4,7 +4,7 @@ use crate::{
     api_version::{ApiVersion, DOCKER_29},
     context::ApiContext,
     error::{Answer, ApiError},
-    events::{Event, EventFilter, Notice, now},
+    events::{Event, EventFilter, Events, Notice, now},
     params::Params,
     stream::time_param,
 };
@@ -19,7 +19,10 @@ use futures_util::{StreamExt, stream};
 use shoal_model::Timestamp;
 use std::{future::pending, io};
 use tokio::{
-    sync::broadcast::{Receiver, error::RecvError},
+    sync::broadcast::{
+        Receiver,
+        error::{RecvError, TryRecvError},
+    },
     time::{Instant, sleep_until},
 };
 
@@ -46,16 +49,19 @@ async fn events(
         )));
     }
     let filter = EventFilter::new(params.get("filters"), since, until)?;
-    let (kept, receiver) = ctx.events.subscribe();
     let now = now();
+    let left = until.map(|until| until.since(now)).map(|left| Instant::now() + left);
     let asked_for_past = since.is_some() || until.is_some();
+    if asked_for_past {
+        ctx.events.catch_up().await;
+    }
+    let (kept, receiver) = ctx.events.subscribe();
     let past = kept.into_iter().filter(|event| asked_for_past && filter.includes_past(event));
     let past: Vec<_> = past.collect();
     let past = stream::iter(past).map(move |event| Ok::<_, io::Error>(format.line(&event)));
-    let left = until.map(|until| until.since(now)).map(|left| Instant::now() + left);
     let body = match until.is_some_and(|until: Timestamp| until < now) {
         true => Body::from_stream(past),
-        false => Body::from_stream(past.chain(live(receiver, filter, left, format))),
+        false => Body::from_stream(past.chain(live(ctx.events, receiver, filter, left, format))),
     };
     Ok((StatusCode::OK, [(header::CONTENT_TYPE, format.content_type)], body).into_response())
 }
@@ -100,13 +106,14 @@ impl Format {
 /// or wants events of a cluster that this node does not manage any more, the stream ends with an
 /// error, so that the client knows that it misses events.
 fn live(
+    events: Events,
     receiver: Receiver<Notice>,
     filter: EventFilter,
     until: Option<Instant>,
     format: Format,
 ) -> impl stream::Stream<Item = io::Result<Bytes>> + Send {
-    stream::unfold(Some((receiver, filter)), move |open| async move {
-        let (mut receiver, filter) = open?;
+    stream::unfold(Some((events, receiver, filter)), move |open| async move {
+        let (events, mut receiver, filter) = open?;
         loop {
             let deadline = async {
                 match until {
@@ -116,11 +123,14 @@ fn live(
             };
             let received = tokio::select! {
                 received = receiver.recv() => received,
-                () = deadline => return None,
+                () = deadline => {
+                    events.catch_up().await;
+                    return Some((last_lines(&mut receiver, &filter, format), None));
+                }
             };
             match received {
                 Ok(Notice::Event(event)) if filter.includes(&event) => {
-                    return Some((Ok(format.line(&event)), Some((receiver, filter))));
+                    return Some((Ok(format.line(&event)), Some((events, receiver, filter))));
                 }
                 Ok(Notice::Demoted) if filter.includes_cluster() => {
                     let stopped = io::Error::other("this node has stopped being a manager");
@@ -138,4 +148,24 @@ fn live(
             }
         }
     })
+}
+
+/// The events from before the end of a stream that it has not sent yet.
+fn last_lines(
+    receiver: &mut Receiver<Notice>,
+    filter: &EventFilter,
+    format: Format,
+) -> io::Result<Bytes> {
+    let mut lines = Vec::new();
+    for _ in 0..receiver.len() {
+        match receiver.try_recv() {
+            Ok(Notice::Event(event)) if filter.includes_past(&event) => {
+                lines.extend_from_slice(&format.line(&event));
+            }
+            Ok(_) => {}
+            Err(TryRecvError::Lagged(_)) => return Err(io::Error::other("events were missed")),
+            Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+        }
+    }
+    Ok(lines.into())
 }

@@ -423,6 +423,25 @@ fn past_events_of_the_cluster_are_returned_on_request() {
 }
 
 #[test]
+fn a_query_for_past_events_has_what_has_just_happened() {
+    let f = Fixture::new(MemorySwarm::three_nodes());
+    events(&f, "begin", json!({}));
+    for round in 0..20 {
+        let name = format!("new-{round:02}");
+        for kind in ["volume", "secret"] {
+            let created =
+                f.post(&format!("/{kind}s/create"), json!({ "Name": name, "Data": "YQ==" }));
+            assert_eq!(created.status, 201, "{}", created.text);
+            let now = chrono::Utc::now();
+            let until = format!("{}.{:09}", now.timestamp(), now.timestamp_subsec_nanos());
+            let filters = filter(json!({ kind: [name] }));
+            let answer = f.get(&format!("/events?since=1&until={until}&filters={filters}"));
+            assert_eq!(answer.text.lines().count(), 1, "{kind} {name}: {}", answer.text);
+        }
+    }
+}
+
+#[test]
 fn events_are_refused_for_invalid_parameters_only() {
     let f = Fixture::new(MemorySwarm::three_nodes());
     for (query, status, words) in [
