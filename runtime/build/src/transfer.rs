@@ -110,6 +110,7 @@ impl Transfer<'_> {
             let image = NewImage { config_json, names: names.clone(), ..NewImage::default() };
             let id = intake.finish_early(vec![image])?.remove(0).id;
             images.sync()?;
+            images.publish("create", &id, &id);
             // For the events and the time of tagging, which clients look at.
             names.iter().try_for_each(|name| images.tag(&id, &name.to_string()))?;
             Ok(id)

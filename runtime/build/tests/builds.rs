@@ -259,6 +259,21 @@ async fn a_build_that_fails_or_is_left_changes_no_name_and_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_build_announces_its_image_with_or_without_a_name() {
+    let node = Node::new(1 << 30, None).await;
+    let mut events = node.images.events();
+    for (options, expected) in [(Options::default(), &["create"][..]), (app(), &["create", "tag"])]
+    {
+        let files = tar(&[("Dockerfile", "FROM base\nENV A=1")], 0);
+        let id = node.run(files, options, Secrets::default()).await.0.unwrap();
+        let sent = Vec::from_iter(std::iter::from_fn(|| events.try_recv().ok()));
+        assert_eq!(Vec::from_iter(sent.iter().map(|event| event.action.as_str())), expected);
+        assert!(sent.iter().all(|event| event.id == id), "{sent:?}");
+    }
+    node.settle().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nothing_in_a_context_leads_out_of_it() {
     let node = Node::new(1 << 30, None).await;
     let outside = node.path("outside");
