@@ -7,7 +7,10 @@ use crate::{
     sockets::{self, TcpAccess},
 };
 use anyhow::{Context, Error, Result};
-use clap::{Args, builder::BoolishValueParser};
+use clap::{
+    Args,
+    builder::{BoolishValueParser, OsStringValueParser, TypedValueParser as _},
+};
 use containers::ContainerArguments;
 use fixed::FixedArguments;
 use ipnetwork::{Ipv4Network, Ipv6Network};
@@ -16,6 +19,7 @@ use shoal_lb::{FlowTimeout, parse_flows};
 use shoal_net::{CipherChoice, DomainResolver, EngineChoice, NetArguments, Offload};
 use shoal_network::{AddressPool, AddressSettings, DefaultOption};
 use shoal_registry::{InsecureRegistry, Mirror, RegistryConfig};
+use shoal_volumes::PluginDirectories;
 use std::{
     env,
     net::{IpAddr, SocketAddr},
@@ -123,7 +127,7 @@ pub(crate) struct DaemonArguments {
     #[arg(long = "authorization-plugin", value_name = "NAME")]
     pub(crate) authorization_plugins: Vec<String>,
     /// Directory to look for plugins in, instead of Docker's: sockets, .spec and .json files
-    #[arg(long = "plugin-dir", value_name = "DIR")]
+    #[arg(long = "plugin-dir", value_name = "DIR", value_parser = OsStringValueParser::new().map(PathBuf::from))]
     pub(crate) plugin_dirs: Vec<PathBuf>,
     /// Addresses of this node's own networks.
     #[command(flatten)]
@@ -186,6 +190,9 @@ pub(crate) struct DaemonArguments {
     /// The settings of the configuration file, as flags.
     #[arg(skip)]
     pub(crate) flags_of_file: Vec<std::ffi::OsString>,
+    /// The keys of Shoal's own configuration file.
+    #[arg(skip)]
+    pub(crate) keys_of_file: Vec<String>,
     /// What is ignored in Docker's daemon.json.
     #[arg(skip)]
     pub(crate) file_warning: Option<String>,
@@ -207,6 +214,20 @@ pub(crate) struct DaemonArguments {
 }
 
 impl DaemonArguments {
+    /// Where to look for plugins. An empty `--plugin-dir` only turns Docker's directories off.
+    pub(crate) fn plugin_directories(&self) -> PluginDirectories {
+        if self.plugin_dirs.is_empty() {
+            return PluginDirectories::default();
+        }
+        let named = self.plugin_dirs.iter().filter(|path| !path.as_os_str().is_empty());
+        PluginDirectories::only(named.cloned().collect())
+    }
+
+    /// Where to look for CDI files. An empty `--cdi-spec-dir` only turns the defaults off.
+    pub(crate) fn cdi_directories(&self) -> Vec<PathBuf> {
+        self.cdi_spec_dirs.iter().filter(|path| !path.is_empty()).map(PathBuf::from).collect()
+    }
+
     /// Level of the log.
     pub(crate) fn level(&self) -> &str {
         match self.log_level.as_str() {

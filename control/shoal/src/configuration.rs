@@ -45,6 +45,10 @@ const LISTS: &[(&str, &str)] = &[
     ("overlay-without-offloads", "overlay-without-offload"),
 ];
 
+/// Lists whose defaults an empty list turns off. The flag then gets an empty value, which names no
+/// directory. Any other empty list is the same as a missing key, as in dockerd.
+const WITH_DEFAULTS: [&str; 2] = ["cdi-spec-dir", "plugin-dir"];
+
 /// Flags that are no settings.
 const NO_SETTINGS: [&str; 2] = ["config-file", "teardown"];
 
@@ -128,6 +132,8 @@ impl Configuration {
             let flags: Flags = flags.into_iter().flat_map(|(_, flags)| flags).collect();
             let (mut arguments, values) = self.settings(&self.parse(flags.clone())?)?;
             arguments.flags_of_file = flags;
+            arguments.keys_of_file =
+                file.settings().iter().map(|(key, _)| (*key).to_owned()).collect();
             Ok((arguments, values))
         });
         completed.with_context(|| {
@@ -187,6 +193,11 @@ impl Configuration {
                     true => vec![format!("--{flag}").into()],
                     false => Vec::new(),
                 }),
+                _ if WITH_DEFAULTS.contains(&flag)
+                    && value.as_array().is_some_and(Vec::is_empty) =>
+                {
+                    Some(vec![format!("--{flag}=").into()])
+                }
                 _ => file::flag_values(value).or_else(whole).map(|values| {
                     values.into_iter().map(|value| format!("--{flag}={value}").into()).collect()
                 }),

@@ -22,7 +22,6 @@ use shoal_api::serve_each;
 use shoal_common::{boxed, congestion};
 use shoal_lb::FlowSettings;
 use shoal_network::{HostFirewall, NodePlaneConfig};
-use shoal_volumes::PluginDirectories;
 use std::{
     env,
     ffi::OsString,
@@ -130,10 +129,7 @@ pub(crate) fn plane_config(
         dns_listen: arguments.dns_listen.clone(),
         served: vec![arguments.metrics_addr],
         host_gateway: arguments.networks.host_gateway()?,
-        plugins: match arguments.plugin_dirs.is_empty() {
-            true => PluginDirectories::default(),
-            false => PluginDirectories::only(arguments.plugin_dirs.clone()),
-        },
+        plugins: arguments.plugin_directories(),
     })
 }
 

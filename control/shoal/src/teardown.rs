@@ -8,7 +8,6 @@ use anyhow::{Context, Result};
 use shoal_common::unmount_below;
 use shoal_containers::{Runtime, RuntimeConfig, remove_cgroup_parent};
 use shoal_images::ImageStore;
-use shoal_volumes::PluginDirectories;
 use std::{fs, io, path::Path, sync::Arc};
 use tokio::task::block_in_place;
 
@@ -17,6 +16,7 @@ use tokio::task::block_in_place;
 /// # Errors
 /// If a daemon runs, or something cannot be removed.
 pub(crate) async fn run(arguments: DaemonArguments) -> Result<()> {
+    let plugins = arguments.plugin_directories();
     let DaemonArguments { data_root, exec_root, bpf_root, cgroup_parent, .. } = arguments;
     if !exec_root.exists() {
         return Ok(()); // no daemon has run since the host was started
@@ -30,9 +30,7 @@ pub(crate) async fn run(arguments: DaemonArguments) -> Result<()> {
         exec_root.join("containers"),
         cgroup_parent.clone(),
     );
-    if !arguments.plugin_dirs.is_empty() {
-        config.volumes.plugins = PluginDirectories::only(arguments.plugin_dirs);
-    }
+    config.volumes.plugins = plugins;
     let runtime = Runtime::open(config, Arc::new(images)).await?;
     runtime.stop_all().await?;
     block_in_place(|| shoal_build::end_builds(&cgroup_parent));

@@ -52,7 +52,9 @@ impl Configuration {
         };
         let mut counted = Vec::new();
         for group in GROUPS {
-            if !group.iter().any(|key| self.has_setting(&given, key)) {
+            // An empty list in Shoal's file makes no flag, and still replaces Docker's list.
+            let is_in_file = own.keys_of_file.iter().any(|key| group.contains(&key.as_str()));
+            if !is_in_file && !group.iter().any(|key| self.has_setting(&given, key)) {
                 counted.extend_from_slice(group);
             }
         }
@@ -117,6 +119,13 @@ mod tests {
         let (arguments, values) = read("own-driver", r#"{"log-driver": "journald"}"#, INSTALLED);
         assert!(!values.contains_key("log-opts") && values.contains_key("default-address-pools"));
         assert!(arguments.file_warning.unwrap().contains("log-driver, log-opts of"));
+    }
+
+    #[test]
+    fn an_empty_list_in_shoals_file_replaces_dockers_list() {
+        let own = r#"{"default-address-pools": [], "log-opts": {}}"#;
+        let (_, values) = read("empty", own, INSTALLED);
+        assert!(!values.contains_key("log-opts") && !values.contains_key("default-address-pools"));
     }
 
     #[test]

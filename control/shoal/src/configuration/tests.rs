@@ -186,3 +186,24 @@ fn defaults_of_containers_and_networks_are_read_in_dockerd_s_form() {
         assert!(error.contains(words), "{error}");
     }
 }
+
+#[test]
+fn an_empty_list_of_directories_turns_the_defaults_off() {
+    let emptied = read(&[], r#"{"cdi-spec-dirs": [], "plugin-dirs": []}"#).unwrap();
+    assert!(emptied.cdi_directories().is_empty());
+    assert_eq!(emptied.plugin_directories(), shoal_volumes::PluginDirectories::only(Vec::new()));
+    let unset = read(&[], "{}").unwrap();
+    assert_eq!(unset.cdi_directories().len(), 2);
+    assert_eq!(unset.plugin_directories(), shoal_volumes::PluginDirectories::default());
+}
+
+#[test]
+fn every_list_with_default_values_can_be_emptied() {
+    let daemon = DaemonArguments::augment_args(Command::new("daemon"));
+    for argument in daemon.get_arguments() {
+        let is_list = matches!(argument.get_action(), ArgAction::Append);
+        if is_list && !argument.get_default_values().is_empty() {
+            assert!(WITH_DEFAULTS.contains(&argument.get_long().unwrap()), "{}", argument.get_id());
+        }
+    }
+}

@@ -70,8 +70,7 @@ fn runtime_config(
     );
     runtime.open_files = open_files;
     runtime.kept_logs = Some(arguments.kept_logs.into());
-    runtime.cdi_directories =
-        arguments.cdi_spec_dirs.iter().filter(|path| !path.is_empty()).map(Into::into).collect();
+    runtime.cdi_directories = arguments.cdi_directories();
     runtime.defaults = arguments.containers.defaults()?;
     if claim.rotates_logs {
         runtime.defaults.log = runtime.defaults.log.with_rotation();
