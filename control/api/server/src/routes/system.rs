@@ -11,7 +11,7 @@ use crate::{
 use axum::{
     Extension, Router,
     extract::State,
-    http::{Method, header},
+    http::{HeaderMap, Method, header},
     response::IntoResponse,
 };
 use serde_json::{Map, Value, json};
@@ -24,6 +24,8 @@ use std::path::Path;
 const HAS_NO_BRIDGE_FILTER: ApiVersion = ApiVersion(1, 50);
 /// First API version with `DiscoveredDevices`.
 const HAS_DEVICES: ApiVersion = ApiVersion(1, 50);
+/// First major version of Docker's client that leaves BuildKit to buildx.
+const FIRST_CLIENT_WITH_BUILDX: u32 = 23;
 
 pub(super) fn routes() -> Router<ApiContext> {
     Router::new()
@@ -32,14 +34,38 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/info", get(info))
 }
 
-async fn ping(State(ctx): State<ApiContext>, method: Method) -> impl IntoResponse {
+async fn ping(
+    State(ctx): State<ApiContext>,
+    method: Method,
+    request: HeaderMap,
+) -> impl IntoResponse {
     let headers = [
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
         (header::PRAGMA, "no-cache"),
         (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
     ];
     let swarm = [("Swarm", convert::swarm::ping_word(&ctx.swarm.info()))];
-    (headers, swarm, if method == Method::HEAD { "" } else { "OK" })
+    let builder = [("Builder-Version", builder_version(&request))];
+    (headers, swarm, builder, if method == Method::HEAD { "" } else { "OK" })
+}
+
+/// The builder that a client should use: 2 is BuildKit, and 1 the classic one. Docker's older clients
+/// would ask for BuildKit by `POST /build` without sending their context, which Shoal does not support.
+fn builder_version(request: &HeaderMap) -> &'static str {
+    match docker_client_major(request) {
+        Some(major) if major < FIRST_CLIENT_WITH_BUILDX => {
+            tracing::debug!(major, "recommending the classic builder to an old Docker client");
+            "1"
+        }
+        _ => "2",
+    }
+}
+
+/// Reads a user agent such as `Docker-Client/20.10.24 (linux)`. `None` for other clients.
+fn docker_client_major(request: &HeaderMap) -> Option<u32> {
+    let agent = request.get(header::USER_AGENT)?.to_str().ok()?;
+    let version = agent.strip_prefix("Docker-Client/")?.trim_start_matches('v');
+    version.split('.').next()?.parse().ok()
 }
 
 async fn version(State(ctx): State<ApiContext>) -> Answer {
@@ -238,4 +264,23 @@ fn constants() -> Map<String, Value> {
         "RuncCommit": { "ID": "" },
         "InitCommit": { "ID": "" },
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buildkit_is_recommended_to_all_but_dockers_clients_without_buildx() {
+        for (agent, expected) in [
+            ("Docker-Client/19.03.15 (linux)", "1"),
+            ("Docker-Client/20.10.24+dfsg1 (linux)", "1"),
+            ("Docker-Client/23.0.0 (darwin)", "2"),
+            ("Docker-Client/unknown-version (linux)", "2"),
+            ("curl/7.88.1", "2"),
+        ] {
+            let request = HeaderMap::from_iter([(header::USER_AGENT, agent.parse().unwrap())]);
+            assert_eq!(builder_version(&request), expected, "{agent}");
+        }
+    }
 }

@@ -35,6 +35,11 @@ fn every_response_has_the_api_version_also_errors_and_unknown_pages() {
 }
 
 #[test]
+fn a_ping_advertises_buildkit() {
+    assert_eq!(Fixture::new(MemorySwarm::new()).get("/_ping").headers["builder-version"], "2");
+}
+
+#[test]
 fn a_ping_has_the_membership() {
     let word = |swarm| Fixture::new(swarm).get("/_ping").headers["swarm"].clone();
     assert_eq!(word(MemorySwarm::new()), "inactive");
