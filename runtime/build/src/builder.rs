@@ -52,6 +52,8 @@ pub struct BuilderConfig {
     pub cgroup_parent: String,
     /// Bytes to which the cache is trimmed after builds.
     pub cache_size: u64,
+    /// Whether steps see the host's cgroups (`--default-cgroupns-mode`).
+    pub host_cgroupns: bool,
 }
 
 /// The builds of one node.
@@ -59,6 +61,7 @@ pub struct Builder {
     pub(crate) places: Places,
     images: Arc<ImageStore>,
     cache_size: u64,
+    host_cgroupns: bool,
     results: Results,
     accepted: Arc<Semaphore>,
     running: Semaphore,
@@ -124,13 +127,14 @@ impl Builder {
     /// not keep the daemon from starting.
     #[boxed]
     pub async fn open(config: BuilderConfig, images: Arc<ImageStore>) -> Arc<Builder> {
-        let BuilderConfig { data, run, cgroup_parent, cache_size } = config;
+        let BuilderConfig { data, run, cgroup_parent, cache_size, host_cgroupns } = config;
         let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
         let cgroup = cgroup_of_builds(&cgroup_parent);
         let builder = Arc::new(Builder {
             places: Places { data: absolute(data), run: absolute(run), cgroup },
             images,
             cache_size,
+            host_cgroupns,
             results: Results::default(),
             accepted: Arc::new(Semaphore::new(MAX_BUILDS)),
             running: Semaphore::new(MAX_RUNNING),
@@ -225,7 +229,14 @@ impl Builder {
         let processes = Processes(format!("{}/{id}", self.places.cgroup));
         let replaces_steps = build.context.options.no_cache;
         let Builder { places, images, results, .. } = &**self;
-        let mut job = Job { places, images, results, build: &mut build, used: Vec::new() };
+        let mut job = Job {
+            places,
+            images,
+            results,
+            host_cgroupns: self.host_cgroupns,
+            build: &mut build,
+            used: Vec::new(),
+        };
         let run = async {
             tracing::debug!("starting a build");
             self.open_store().await?;

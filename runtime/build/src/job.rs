@@ -40,6 +40,7 @@ pub(crate) struct Job<'a> {
     pub(crate) places: &'a Places,
     pub(crate) images: &'a Arc<ImageStore>,
     pub(crate) results: &'a Results,
+    pub(crate) host_cgroupns: bool,
     pub(crate) build: &'a mut Build,
     /// Ids of the cache's images that it has needed so far.
     pub(crate) used: Vec<String>,
@@ -79,6 +80,7 @@ impl Job<'_> {
                 build,
                 buildah,
                 cancel,
+                host_cgroupns: self.host_cgroupns,
                 secrets: secrets.write(&in_memory)?,
                 in_memory,
                 bases: &ids,

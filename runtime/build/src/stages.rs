@@ -48,6 +48,8 @@ pub(crate) struct Stages<'a> {
     pub(crate) build: &'a Build,
     pub(crate) buildah: &'a Buildah<'a>,
     pub(crate) cancel: &'a Cancel,
+    /// Whether steps see the host's cgroups.
+    pub(crate) host_cgroupns: bool,
     pub(crate) secrets: SecretFiles,
     /// The build's directory on the tmpfs.
     pub(crate) in_memory: PathBuf,
@@ -227,6 +229,7 @@ impl Stages<'_> {
         // Buildah's own network is the build's, so that it need not make one with firewall rules.
         command.arg(if network.namespace.is_some() { "--network=host" } else { "--network=none" });
         command.arg(format!("--cgroup-parent={}/{}/steps", self.places.cgroup, context.id()));
+        command.arg(if self.host_cgroupns { "--cgroupns=host" } else { "--cgroupns=private" });
         let id = context.id().to_owned();
         let profile = in_own_thread(move || Ok::<_, BuildError>(app_armor_profile(&id))).await?;
         command.args(security_flags(profile));

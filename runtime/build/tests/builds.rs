@@ -54,7 +54,13 @@ impl Node {
             mount("tmpfs", &data, "tmpfs", MountFlags::empty(), options).unwrap();
         }
         let cgroup = format!("shoal-build-test{}", directory.path().file_name().unwrap().display());
-        let config = BuilderConfig { data, run, cgroup_parent: cgroup.clone(), cache_size };
+        let config = BuilderConfig {
+            data,
+            run,
+            cgroup_parent: cgroup.clone(),
+            cache_size,
+            host_cgroupns: false,
+        };
         let builder = Builder::open(config, images.clone()).await;
         Node { builder, directory, cgroup, images, output: watch::Sender::default() }
     }
@@ -270,6 +276,16 @@ async fn a_build_announces_its_image_with_or_without_a_name() {
         assert_eq!(Vec::from_iter(sent.iter().map(|event| event.action.as_str())), expected);
         assert!(sent.iter().all(|event| event.id == id), "{sent:?}");
     }
+    node.settle().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_has_its_own_cgroup_namespace() {
+    let node = Node::new(1 << 30, None).await;
+    let (id, output) = node.build("FROM base\nRUN readlink /proc/self/ns/cgroup").await;
+    id.expect(&output);
+    let of_host = fs::read_link("/proc/self/ns/cgroup").unwrap();
+    assert!(output.contains("cgroup:[") && !output.contains(of_host.to_str().unwrap()), "{output}");
     node.settle().await;
 }
 

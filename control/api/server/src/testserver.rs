@@ -156,7 +156,8 @@ async fn context(dir: &Path, cgroup: String, swarm: Arc<MemorySwarm>) -> ApiCont
     let images = Arc::new(images.expect("a new image store can be made"));
     let id = cgroup.clone();
     let (data, run, cgroup_parent) = (dir.join("build"), dir.join("build-run"), cgroup.clone());
-    let builds = BuilderConfig { data, run, cgroup_parent, cache_size: 1 << 30 };
+    let builds =
+        BuilderConfig { data, run, cgroup_parent, cache_size: 1 << 30, host_cgroupns: false };
     let config = RuntimeConfig::new(dir.join("containers"), dir.join("exec"), cgroup);
     let runtime = Runtime::open(config, images.clone()).await;
     let runtime = runtime.expect("a container runtime can be opened: run the tests as root");

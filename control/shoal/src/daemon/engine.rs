@@ -38,6 +38,7 @@ impl Engine {
             run: arguments.exec_root.join("build"),
             cgroup_parent: arguments.cgroup_parent.clone(),
             cache_size: arguments.image_gc.build_cache_max_size,
+            host_cgroupns: runtime.defaults().host_cgroupns,
         };
         let builder = Builder::open(builds, Arc::clone(&images)).await;
         Ok(Engine { builder, runtime, authorization, puller, images })
