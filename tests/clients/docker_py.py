@@ -224,7 +224,7 @@ def build(client):
     image = of("RUN echo built >/note")
     assert client.containers.run(image.id, ["cat", "/note"], remove=True) == b"built\n"
     image.remove()
-    refused(BuildError, lambda: of("RUN exit 3"), "exit status 3")
+    refused(BuildError, lambda: of("RUN exit 3"), "returned a non-zero code: 3")
 
 
 def node(client):

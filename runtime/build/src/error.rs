@@ -31,7 +31,10 @@ pub enum BuildError {
     /// The context, the Dockerfile or an option is not valid.
     #[error("{0}")]
     Invalid(String),
-    /// A step has failed, or Buildah has.
+    /// The command of a `RUN` has failed.
+    #[error(transparent)]
+    Step(FailedStep),
+    /// Another step has failed, or Buildah has.
     #[error("{0}")]
     Failed(String),
     /// The client has left out a file that is no longer in the cache.
@@ -60,6 +63,18 @@ pub enum BuildError {
         #[source]
         source: io::Error,
     },
+}
+
+/// A command that has ended with an error. The text is that of Docker's classic builder.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("The command '{command}' returned a non-zero code: {code}{remedy}")]
+pub struct FailedStep {
+    /// The command, with its shell.
+    pub command: String,
+    /// Its exit code.
+    pub code: u8,
+    /// Empty, or advice that begins with a semicolon.
+    pub remedy: &'static str,
 }
 
 shoal_common::io_context!(BuildError, |action, path, source| {

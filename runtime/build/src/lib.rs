@@ -49,7 +49,7 @@ pub use builder::{Builder, BuilderConfig, end_builds};
 pub use cache::{CacheRecord, Prune, Pruned};
 pub use context::Context;
 pub use dockerfile::{Base, UsedPaths};
-pub use error::BuildError;
+pub use error::{BuildError, FailedStep};
 pub use git::Repository;
 pub use job::Build;
 pub use kept::{ContextKey, KeptList};

@@ -1,5 +1,9 @@
 //! Turns Buildah's output into the lines that Docker's clients know, and finds its error. Pure.
 
+use crate::{
+    buildah,
+    error::{BuildError, FailedStep},
+};
 use shoal_common::short_id;
 
 /// A longer line is passed on in pieces of about this size, bytes.
@@ -10,6 +14,8 @@ const ERROR: &str = "Error: ";
 pub(crate) const UNUSED: &str = "[Warning] one or more build args were not consumed:";
 /// Follows a step that the cache had.
 pub(crate) const CACHED: &str = " ---> Using cache\n";
+/// The shell of an image that names none.
+const DEFAULT_SHELL: &str = "/bin/sh -c";
 /// Parts of its messages about what it does not know, in lower case.
 const UNKNOWN: [&str; 5] = [
     "unknown flag",
@@ -41,11 +47,15 @@ pub(crate) struct Output {
     pub(crate) cached: Vec<String>,
     /// Whether the last line began a step.
     in_new_step: bool,
+    /// The present step, as the user has written it.
+    instruction: String,
+    /// The stage's shell at that step, if it has its own.
+    shell: Option<Vec<String>>,
 }
 
 impl Output {
-    pub(crate) fn new(prefix: String, aliases: Vec<Alias>) -> Output {
-        Output { prefix, aliases, ..Output::default() }
+    pub(crate) fn new(prefix: String, aliases: Vec<Alias>, shell: Option<Vec<String>>) -> Output {
+        Output { prefix, aliases, shell, ..Output::default() }
     }
 
     pub(crate) fn handle(&mut self, bytes: &[u8], is_stderr: bool) -> Vec<String> {
@@ -88,6 +98,10 @@ impl Output {
             let alias = self.aliases.iter().find(|it| it.internal == instruction.trim_end());
             let shown = alias.map_or(instruction.to_owned(), |it| format!("{}\n", it.shown));
             texts.push(format!("{}Step {number} : {shown}", self.prefix));
+            if let Some(words) = arguments_of(&shown, "SHELL").and_then(exec_form) {
+                self.shell = Some(words);
+            }
+            self.instruction = shown;
         } else if let Some(id) = line.strip_prefix("--> Using cache ").filter(|_| in_new_step) {
             if self.cached.len() < crate::dockerfile::MAX_INSTRUCTIONS {
                 self.cached.push(id.trim().to_owned());
@@ -101,7 +115,7 @@ impl Output {
     }
 
     /// The last text, and if Buildah has failed its error, with a remedy if one is known.
-    pub(crate) fn finish(&mut self, has_failed: bool) -> (Vec<String>, Option<String>) {
+    pub(crate) fn finish(&mut self, has_failed: bool) -> (Vec<String>, Option<BuildError>) {
         let mut texts = Vec::new();
         for is_stderr in [false, true] {
             if !self.unfinished[usize::from(is_stderr)].is_empty() {
@@ -124,9 +138,31 @@ impl Output {
             } else {
                 ""
             };
-            format!("{}{remedy}", self.as_written(error))
+            match self.failed_step(error, remedy) {
+                Some(step) => BuildError::Step(step),
+                None => buildah::failure(format!("{}{remedy}", self.as_written(error))),
+            }
         });
         (texts, error)
+    }
+
+    /// `None` unless the error is the exit code of the present step's command.
+    fn failed_step(&self, error: &str, remedy: &'static str) -> Option<FailedStep> {
+        let (before, code) = error.rsplit_once(": exit status ")?;
+        let code = code.parse().ok()?;
+        if !before.trim_end_matches(": while running runtime").ends_with('"') {
+            return None;
+        }
+        let mut arguments = arguments_of(&self.instruction, "RUN")?;
+        while arguments.starts_with("--") {
+            arguments = arguments.split_once(char::is_whitespace)?.1.trim_start();
+        }
+        let command = match (exec_form(arguments), &self.shell) {
+            (Some(words), _) => words.join(" "),
+            (None, Some(shell)) => format!("{} {arguments}", shell.join(" ")),
+            (None, None) => format!("{DEFAULT_SHELL} {arguments}"),
+        };
+        Some(FailedStep { command, code, remedy })
     }
 
     /// Puts the user's instruction into an error. Buildah quotes one in JSON form without its syntax.
@@ -141,6 +177,17 @@ impl Output {
         });
         replaced.unwrap_or_else(|| error.to_owned())
     }
+}
+
+/// What follows the keyword, if the instruction has that one.
+fn arguments_of<'a>(instruction: &'a str, keyword: &str) -> Option<&'a str> {
+    let (first, rest) = instruction.split_once(char::is_whitespace)?;
+    first.eq_ignore_ascii_case(keyword).then(|| rest.trim())
+}
+
+/// The words of arguments in JSON form. `None` for text that a shell reads.
+fn exec_form(arguments: &str) -> Option<Vec<String>> {
+    serde_json::from_str(arguments).ok()
 }
 
 /// Docker's clients get standard error in this form.
@@ -171,12 +218,12 @@ mod tests {
     fn all(written: &str) -> (String, Option<String>) {
         let has_failed = written.contains(ERROR);
         let alias = Alias { internal: "FROM 4449537b".into(), shown: "FROM app:1".into() };
-        let mut output = Output::new("[1/2] ".to_owned(), vec![alias]);
+        let mut output = Output::new("[1/2] ".to_owned(), vec![alias], None);
         let pieces = written.as_bytes().chunks(7);
         let mut texts = Vec::from_iter(pieces.flat_map(|piece| output.handle(piece, has_failed)));
         let (rest, error) = output.finish(has_failed);
         texts.extend(rest);
-        (texts.concat(), error)
+        (texts.concat(), error.map(|error| error.to_string()))
     }
 
     #[test]
@@ -203,6 +250,25 @@ mod tests {
             ("exec /bin/sh: exec format error\nError: exit status 1\n", "another architecture"),
         ] {
             assert!(all(written).1.unwrap().contains(remedy), "{written}");
+        }
+    }
+
+    #[test]
+    fn a_failed_command_is_reported_in_dockers_words() {
+        for (steps, command) in [
+            (&["RUN exit 7"][..], "/bin/sh -c exit 7"),
+            (&["run --network=none  [ -f x ]"], "/bin/sh -c [ -f x ]"),
+            (&[r#"RUN ["false", "x"]"#], "false x"),
+            (&[r#"SHELL ["bash", "-ec"]"#, "RUN exit 7"], "bash -ec exit 7"),
+        ] {
+            let mut output = Output::default();
+            for step in steps {
+                output.handle(format!("STEP 2/2: {step}\n").as_bytes(), false);
+            }
+            let error = "Error: building at STEP \"RUN x\": while running runtime: exit status 7\n";
+            output.handle(error.as_bytes(), true);
+            let expected = format!("The command '{command}' returned a non-zero code: 7");
+            assert_eq!(output.finish(true).1.unwrap().to_string(), expected);
         }
     }
 

@@ -35,6 +35,8 @@ pub(crate) struct Recipe {
     pub(crate) adjusted: Steps,
     /// Such as `[1/2] `, before each step in the output.
     pub(crate) prefix: String,
+    /// The base's shell, if it has its own.
+    pub(crate) shell: Option<Vec<String>>,
 }
 
 impl Recipe {

@@ -113,7 +113,7 @@ impl Stages<'_> {
             dockerfile.translate(stage, &base, parent).map_err(BuildError::Invalid)?;
         let inherited = translation.inherited;
         let flags = inherited.platform_flags().collect();
-        let mut recipe = Recipe { flags, ..Recipe::default() };
+        let mut recipe = Recipe { flags, shell: base.shell.clone(), ..Recipe::default() };
         recipe.flags.extend(self.trigger_flags(&base));
         if dockerfile.stages.len() > 1 {
             recipe.prefix = format!("[{}/{}] ", self.built.len() + 1, dockerfile.stages.len());
@@ -199,7 +199,7 @@ impl Stages<'_> {
             locks: self.places.run.clone(),
             cancel: self.cancel.clone(),
         };
-        let mut output = Output::new(recipe.prefix, recipe.aliases);
+        let mut output = Output::new(recipe.prefix, recipe.aliases, recipe.shell);
         let ended = tokio::select! {
             ended = follow(command, &mut output, client) => ended.at("run", Path::new("buildah")),
             Some(error) = async { interposer?.serve(adjuster).await.err() } => Err(error),
@@ -209,9 +209,8 @@ impl Stages<'_> {
         let (rest, error) = output.finish(!status.success());
         say(client, rest).await;
         if !status.success() {
-            return Err(buildah::failure(
-                error.unwrap_or(format!("Buildah has failed ({status})")),
-            ));
+            let unexplained = || BuildError::Failed(format!("Buildah has failed ({status})"));
+            return Err(error.unwrap_or_else(unexplained));
         }
         let id =
             fs::read_to_string(directory.join("id")).at("read the image's id in", directory)?;

@@ -249,7 +249,8 @@ async fn a_build_that_fails_or_is_left_changes_no_name_and_leaves_nothing() {
     let (failed, output) = node.build("FROM base\nRUN echo why >&2; exit 3").await;
     let failed = failed.unwrap_err().to_string();
     assert!(
-        failed.contains("exit status 3") && output.contains("\x1b[91mwhy\n"),
+        failed == "The command '/bin/sh -c echo why >&2; exit 3' returned a non-zero code: 3"
+            && output.contains("\x1b[91mwhy\n"),
         "{failed}: {output}"
     );
     let (left, _) = node.build("FROM base\nRUN sleep 999 & echo leave; sleep 999").await;

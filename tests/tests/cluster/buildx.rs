@@ -82,7 +82,7 @@ fn buildx_builds_and_then_sends_only_what_has_changed() {
     assert_eq!(seen.trim(), "large\nlib\nmade\nsmall\nshared\ngiven secret\n3000000");
 
     let failed = place.run(&format!("! {build} --target broken"));
-    for words in ["CACHED", "its last words", "exit status 3"] {
+    for words in ["CACHED", "its last words", "did not complete successfully: exit code: 3"] {
         assert!(failed.contains(words), "{failed}");
     }
     assert!(place.run(&format!("! {build} --output out")).contains("docker-container"));

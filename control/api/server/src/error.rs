@@ -111,7 +111,9 @@ impl From<BuildError> for ApiError {
             BuildError::NotKept => StatusCode::GONE,
             BuildError::TooMany(_) => StatusCode::TOO_MANY_REQUESTS,
             BuildError::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
-            BuildError::Failed(_) | BuildError::Io { .. } => StatusCode::INTERNAL_SERVER_ERROR,
+            BuildError::Step(_) | BuildError::Failed(_) | BuildError::Io { .. } => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         };
         ApiError { status, message: e.to_string() }
     }

@@ -21,6 +21,7 @@ pub(crate) struct BaseSettings {
     working_dir: Option<String>,
     pub(crate) on_build: Option<Vec<String>>,
     healthcheck: Option<Healthcheck>,
+    pub(crate) shell: Option<Vec<String>>,
 }
 
 #[derive(Debug, Deserialize)]

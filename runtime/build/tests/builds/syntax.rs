@@ -72,7 +72,7 @@ async fn here_documents_are_scripts_input_and_files() {
         assert_eq!(node.text("out"), format!("1 $V\n$V\n# b\nv1\n$V\n{word}\n"));
     }
     let error = node.build("FROM base\nRUN <<END\nexit 3\nEND").await.0.unwrap_err().to_string();
-    assert!(error.contains("\"RUN <<END\"") && error.contains("exit status 3"), "{error}");
+    assert_eq!(error, "The command '/bin/sh -c <<END' returned a non-zero code: 3");
     node.settle().await;
 }
 

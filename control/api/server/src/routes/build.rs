@@ -24,7 +24,7 @@ use axum::{Extension, Router, body::Body, extract::State, http::HeaderMap};
 use progress::Reporter;
 use request::BuildRequest;
 use serde_json::{Value, json};
-use shoal_build::{Build, Context, Network};
+use shoal_build::{Build, BuildError, Context, FailedStep, Network};
 use shoal_common::{Work, short_id, spawn_to_end};
 use shoal_images::Reference;
 use shoal_standalone::LentNetwork;
@@ -67,7 +67,7 @@ async fn build(
         let is_quiet = request.is_quiet;
         Ok(match run(ctx, context, request, &reporter).await {
             Ok(id) => result(&id, &tags, is_quiet),
-            Err(error) => vec![failure(&error)],
+            Err(failure) => vec![failure.line()],
         })
     })
     .await
@@ -79,7 +79,7 @@ async fn run(
     context: Context,
     request: BuildRequest,
     reporter: &Reporter,
-) -> Result<String, ApiError> {
+) -> Result<String, Failure> {
     let is_quiet = request.is_quiet;
     let report = |step| {
         if !is_quiet {
@@ -114,7 +114,7 @@ async fn run(
 /// A running build.
 struct Started {
     /// Gives the image's id.
-    built: Work<Result<String, ApiError>>,
+    built: Work<Result<String, Failure>>,
     /// Its output. Dropping this ends the build, and its network is still returned.
     lines: mpsc::Receiver<String>,
 }
@@ -135,7 +135,10 @@ fn start(ctx: ApiContext, context: Context, bases: Vec<String>, request: BuildRe
         if !is_default || built.is_err() {
             returned.await?;
         }
-        Ok::<String, ApiError>(built?)
+        built.map_err(|error| match error {
+            BuildError::Step(step) => Failure::Step(step),
+            other => other.into(),
+        })
     });
     Started { built, lines }
 }
@@ -154,14 +157,42 @@ fn result(id: &str, tags: &[Reference], is_quiet: bool) -> Vec<Value> {
     lines
 }
 
-/// The last line of a build that has failed. Docker's client exits with the step's code.
-fn failure(error: &ApiError) -> Value {
-    let mut line = progress::failure(error);
-    let after = error.message.rsplit_once("exit status ").map(|(_, after)| after);
-    if let Some(code) = after.and_then(|after| after.split(';').next()?.parse::<u8>().ok()) {
-        line["errorDetail"]["code"] = code.into();
+/// Why a build has no image. The two protocols have different words for a failed step.
+enum Failure {
+    Step(FailedStep),
+    Other(ApiError),
+}
+
+impl<E: Into<ApiError>> From<E> for Failure {
+    fn from(error: E) -> Failure {
+        Failure::Other(error.into())
     }
-    line
+}
+
+impl Failure {
+    /// The last line of a classic build. Docker's client exits with the step's code.
+    fn line(self) -> Value {
+        match self {
+            Failure::Step(step) => {
+                let code = step.code;
+                let mut line = progress::failure(&BuildError::Step(step).into());
+                line["errorDetail"]["code"] = code.into();
+                line
+            }
+            Failure::Other(error) => progress::failure(&error),
+        }
+    }
+
+    /// The error in BuildKit's words.
+    fn for_buildkit(self) -> ApiError {
+        match self {
+            Failure::Step(FailedStep { command, code, remedy }) => {
+                let process = format!("process {command:?} did not complete successfully");
+                BuildError::Failed(format!("{process}: exit code: {code}{remedy}")).into()
+            }
+            Failure::Other(error) => error,
+        }
+    }
 }
 
 fn text(text: String) -> Value {

@@ -1,7 +1,7 @@
 //! A build for a BuildKit client. The daemon fetches the Dockerfile, gets the bases, fetches what the
 //! Dockerfile uses of each context, and then builds as for `POST /build`.
 use super::{
-    Started, bases,
+    Failure, Started, bases,
     fetch::{self, Fetcher, Secrets},
     request, start,
     turns::Turns,
@@ -108,7 +108,7 @@ impl Solver<'_> {
         while let Some(line) = lines.recv().await {
             progress.output(&line).await;
         }
-        let id = built.await??;
+        let id = built.await?.map_err(Failure::for_buildkit)?;
         progress.begin("exporting to image".to_owned()).await;
         progress.done(&format!("writing image {id}"));
         tags.iter().for_each(|tag| progress.done(&format!("naming to {tag}")));
