@@ -183,14 +183,20 @@ pub(crate) fn decompressed<'a>(
     })
 }
 
-/// The path without `.` and leading `/`; `None` if it has `..`.
+/// The path without `.`, `..` and leading `/`; `None` if it leaves its directory at any point. As in
+/// Docker, `..` removes the name before it, even if that is a link.
 pub(crate) fn confined(path: &Path) -> Option<PathBuf> {
     let mut out = PathBuf::new();
     for part in path.components() {
         match part {
             Component::Normal(name) => out.push(name),
             Component::CurDir | Component::RootDir => {}
-            Component::ParentDir | Component::Prefix(_) => return None,
+            Component::ParentDir => {
+                if !out.pop() {
+                    return None;
+                }
+            }
+            Component::Prefix(_) => return None,
         }
     }
     Some(out)

@@ -256,6 +256,23 @@ mod tests {
     }
 
     #[test]
+    fn a_path_may_go_up_within_the_directory_but_not_through_a_link() {
+        let home = home();
+        let items = [
+            ("none/../plain", EntryType::Regular, ""),
+            ("link", EntryType::Symlink, "/srv/full/deep"),
+            ("link/../beside", EntryType::Regular, ""),
+            ("again", EntryType::Link, "none/../plain"),
+        ];
+        into(&home, &items, Extraction::default()).unwrap();
+        let srv = home.path().join("root/srv");
+        for name in ["plain", "beside", "again"] {
+            assert_eq!(fs::read_to_string(srv.join(name)).unwrap(), "new", "{name}");
+        }
+        assert!(!srv.join("none").exists() && !srv.join("full/beside").exists());
+    }
+
+    #[test]
     fn nothing_is_written_outside_the_root() {
         let home = home();
         let outside = home.path().to_str().unwrap();
@@ -272,6 +289,9 @@ mod tests {
         assert_eq!(fs::read_to_string(home.path().join("root/secret")).unwrap(), "new");
         for (item, reason) in [
             (("../secret", EntryType::Regular, ""), "leaves the directory"),
+            (("full/../../secret", EntryType::Regular, ""), "leaves the directory"),
+            (("../srv/file", EntryType::Regular, ""), "leaves the directory"),
+            (("a", EntryType::Link, "full/../../../secret"), "leaves the archive"),
             (("a", EntryType::Link, "../../secret"), "leaves the archive"),
             (("a", EntryType::Link, "none"), "is not in this archive"),
         ] {
