@@ -85,6 +85,26 @@ impl KeptList {
         self.content.extend([word.as_bytes(), b" ", path, b"\0"].concat());
         kept.is_some()
     }
+
+    /// Notes files that did not have the sizes with which they were added. Each is cut to its new size, and
+    /// is not kept: a file that the client could not read has the same stamp once it can.
+    pub fn correct<'a>(&mut self, files: impl Iterator<Item = Correction<'a>>) {
+        let mut content = Vec::new();
+        for Correction { path, size } in files {
+            content.extend([format!("={size} ").as_bytes(), path, b"\0"].concat());
+        }
+        // They come first, so that no file is kept before its correction is known.
+        content.append(&mut self.content);
+        self.content = content;
+    }
+}
+
+/// The real size of a file in an archive, where zeros may follow its content.
+pub struct Correction<'a> {
+    /// Relative to the context.
+    pub path: &'a [u8],
+    /// Bytes.
+    pub size: u64,
 }
 
 /// What an entry of the list asks for.
@@ -93,6 +113,8 @@ enum Listed<'a> {
     Fill(&'a str),
     /// To keep the file under this stamp, which may be empty.
     Keep(&'a str),
+    /// To cut the file to this size, and to ignore later entries for it.
+    Cut(u64),
 }
 
 /// The kept files of one context.
@@ -136,10 +158,19 @@ impl<'a> Kept<'a> {
         let (mut list, mut kept) = (BufReader::new(list), BTreeSet::new());
         let mut copier = Copier { buffer: vec![0; BUFFER], places: self.places, cancel };
         let mut entry = Vec::new();
+        let mut corrected = BTreeSet::new();
         while list.by_ref().take(MAX_ENTRY).read_until(0, &mut entry).at("read", files)? > 0 {
             let (listed, path) = parse(&entry).ok_or_else(|| {
                 BuildError::Invalid(format!("invalid build context: {name} is not a list of files"))
             })?;
+            if let Listed::Cut(size) = listed {
+                cut(&root, path, size)?;
+                corrected.insert(path.to_owned());
+            }
+            if corrected.contains(path) {
+                entry.clear();
+                continue;
+            }
             let file = open(&root, path, matches!(listed, Listed::Fill(_)))?;
             if let Listed::Fill(name) = listed {
                 self.fill(&file, name, &mut copier)?;
@@ -149,6 +180,7 @@ impl<'a> Kept<'a> {
                 let name = match listed {
                     Listed::Fill(name) => name.to_owned(),
                     Listed::Keep(stamp) => self.keep(&file, stamp, &mut copier)?,
+                    Listed::Cut(_) => unreachable!("a corrected file is skipped"),
                 };
                 kept.insert(self.directory.join(name));
             }
@@ -222,9 +254,23 @@ fn open(root: &Rootfs, path: &Path, to_fill: bool) -> Result<File, BuildError> {
         true => Err(io::Error::other("it is not empty")),
         false => Ok(file),
     });
-    checked.map_err(|error| {
-        BuildError::Invalid(format!("invalid build context: {}: {error}", path.display()))
-    })
+    checked.map_err(|error| invalid_file(path, &error))
+}
+
+/// Shortens a regular file of the context to at most `size` bytes, and keeps its time.
+fn cut(root: &Rootfs, path: &Path, size: u64) -> Result<(), BuildError> {
+    let file = root.open_regular(path, OpenOptions::new().write(true));
+    let file = file.map_err(|error| invalid_file(path, &error))?;
+    let sent = file.metadata().at("read", path)?;
+    if sent.len() > size {
+        file.set_len(size).at("shorten", path)?;
+        sent.modified().and_then(|time| file.set_modified(time)).at("shorten", path)?;
+    }
+    Ok(())
+}
+
+fn invalid_file(path: &Path, error: &io::Error) -> BuildError {
+    BuildError::Invalid(format!("invalid build context: {}: {error}", path.display()))
 }
 
 /// An entry of the list, with its file's path.
@@ -233,6 +279,7 @@ fn parse(entry: &[u8]) -> Option<(Listed<'_>, &Path)> {
     let listed = match parts.next()? {
         b"-" => Listed::Keep(""),
         [b'-', stamp @ ..] => Listed::Keep(digest(stamp)?),
+        [b'=', size @ ..] => Listed::Cut(str::from_utf8(size).ok()?.parse().ok()?),
         name => Listed::Fill(digest(name).or_else(|| stamped_name(name))?),
     };
     Some((listed, Path::new(OsStr::from_bytes(parts.next()?))))

@@ -52,7 +52,7 @@ pub use dockerfile::{Base, UsedPaths};
 pub use error::{BuildError, FailedStep};
 pub use git::Repository;
 pub use job::Build;
-pub use kept::{ContextKey, KeptList};
+pub use kept::{ContextKey, Correction, KeptList};
 pub use options::{Limits, NamedContext, Options};
 pub use sandbox::Network;
 pub use secrets::{SecretSource, Secrets};

@@ -400,6 +400,16 @@ async fn a_file_that_is_left_out_comes_whole_from_the_last_context_or_is_asked_f
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_has_changed_during_its_transfer_is_cut_and_not_kept() {
+    let node = Node::new(1 << 30, None).await;
+    let files = [("same", "one"), ("shrunk", "two\0\0"), ("unread", "")];
+    node.with_list(&files, "=3 shrunk|=0 unread|- same|- shrunk|- unread").await.unwrap();
+    assert_eq!(fs::read(node.file("src/shrunk").unwrap()).unwrap(), b"two");
+    assert_eq!(node.kept(), [digest("one")].into());
+    node.settle().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nothing_in_the_list_of_a_context_leads_out_of_it() {
     let node = Node::new(1 << 30, None).await;
     node.with_list(&[("a", "one")], "- a").await.unwrap();
@@ -413,6 +423,7 @@ async fn nothing_in_the_list_of_a_context_leads_out_of_it() {
         format!("{one} Dockerfile"),
         format!("{one} {}", "x".repeat(5_000)),
         "- link".to_owned(),
+        "=0 link".to_owned(),
         "../../../outside empty".to_owned(),
         "empty".to_owned(),
     ] {

@@ -11,7 +11,8 @@ mod fuzz;
 mod ignore;
 mod listing;
 
-pub use archive::ExtraFile;
+pub use archive::{ExtraFile, Resized};
+pub use download::Sizes;
 pub use ignore::ignore_patterns;
 pub use listing::{Entry, Kind};
 
@@ -92,7 +93,7 @@ impl Session {
     /// The contents of those small files that exist, by their paths.
     ///
     /// # Errors
-    /// Those of [`Session::list`], and if a file is too large.
+    /// Those of [`Session::list`], and if a file is too large or cannot be read.
     pub async fn read_files(
         &self,
         directory: &str,
@@ -113,8 +114,17 @@ impl Session {
             while listing[id].size() > 0 {
                 match download.poll_piece() {
                     Some(Piece::Data(data)) => content.extend(data),
-                    Some(Piece::End) => break,
-                    None => call.exchange(&mut download, &listing).await?,
+                    Some(Piece::Start(_)) => {}
+                    // An empty .dockerignore would let files into the image that must stay out.
+                    Some(Piece::End(sizes)) if sizes.is_emptied() => {
+                        let why = "cannot be read, or has just become empty: check its permissions";
+                        return Err(Error::file(&listing[id].path, why));
+                    }
+                    Some(Piece::End(sizes)) if sizes.sent > MAX_SMALL_FILE || sizes.is_cut() => {
+                        return Err(Error::file(&listing[id].path, "is larger than 1 MiB"));
+                    }
+                    Some(Piece::End(_)) => break,
+                    None => call.exchange(&mut download).await?,
                 }
             }
         }
@@ -131,29 +141,36 @@ impl Transfer {
         self.listing.entries()
     }
 
-    /// Starts to fetch the contents. The files at the positions in `omitted` stay empty in the archive,
-    /// and `extra` is added to it.
-    pub fn pack(self, omitted: BTreeSet<usize>, extra: ExtraFile) -> Packing {
-        Packing { call: self.call, archive: Archive::new(self.listing, omitted, extra) }
+    /// Starts to fetch the contents. The files at the positions in `omitted` stay empty in the archive.
+    pub fn pack(self, omitted: BTreeSet<usize>) -> Packing {
+        Packing { call: self.call, archive: Archive::new(self.listing, omitted) }
     }
 }
 
 impl Packing {
-    /// The next bytes of the archive, or `None` at its end.
+    /// The next bytes of the archive, or `None` when only [`Packing::end`] is left.
     ///
     /// # Errors
-    /// If the client fails, stalls or disconnects, or a file does not have its listed size.
+    /// If the client fails, stalls or disconnects.
     #[boxed]
     pub async fn next_bytes(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
             match self.archive.poll_bytes() {
                 Packed::Bytes(bytes) => return Ok(Some(bytes.into())),
-                Packed::Waiting => {
-                    self.call.exchange(&mut self.archive.download, &self.archive.listing).await?;
-                }
+                Packed::Waiting => self.call.exchange(&mut self.archive.download).await?,
                 Packed::Complete => return self.call.finish().await.map(|()| None),
             }
         }
+    }
+
+    /// The files so far that did not have their listed sizes.
+    pub fn resized(&self) -> &[Resized] {
+        &self.archive.resized
+    }
+
+    /// The last bytes of the archive, with one more file.
+    pub fn end(self, extra: ExtraFile) -> Bytes {
+        self.archive.end(extra).into()
     }
 
     /// Bytes that the client has sent so far.
@@ -164,12 +181,12 @@ impl Packing {
 
 impl Call {
     /// Sends the requests that are due, and handles one piece of a file.
-    async fn exchange(&mut self, download: &mut Download, listing: &Listing) -> Result<(), Error> {
+    async fn exchange(&mut self, download: &mut Download) -> Result<(), Error> {
         while let Some(id) = download.poll_request() {
             self.send(Packet { kind: Packet::REQUEST, id: id as u32, ..Packet::default() });
         }
         let packet = self.next(Packet::DATA).await?;
-        download.handle_data(listing, packet.id as usize, &packet.data)
+        download.handle_data(packet.id as usize, &packet.data)
     }
 
     async fn finish(&mut self) -> Result<(), Error> {

@@ -31,7 +31,9 @@ mod tests;
 pub use backend::{Backend, CacheEntry, PruneOptions, Worker};
 pub use endpoint::{Client, Endpoint};
 pub use error::Error;
-pub use files::{Entry, ExtraFile, Filter, Kind, Packing, Transfer, ignore_patterns};
+pub use files::{
+    Entry, ExtraFile, Filter, Kind, Packing, Resized, Sizes, Transfer, ignore_patterns,
+};
 pub use progress::Progress;
 pub use request::{BuildRequest, Directory, Source};
 pub use session::{Login, Session, Sessions, Upload};

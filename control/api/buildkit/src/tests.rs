@@ -31,8 +31,7 @@ impl Backend for Fetcher {
     ) -> Result<String, Error> {
         let session = sessions.get(&request.session).await?;
         let transfer = session.list("context", &Filter::default()).await?;
-        let extra = ExtraFile { name: "extra".to_owned(), content: Vec::new() };
-        let mut packing = transfer.pack(BTreeSet::new(), extra);
+        let mut packing = transfer.pack(BTreeSet::new());
         while packing.next_bytes().await?.is_some() {}
         Ok("sha256:12".to_owned())
     }
@@ -135,5 +134,26 @@ async fn a_client_that_offers_to_check_sources_builds_only_if_it_allows_all() {
         spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(connection, service));
         let refusal = Error::Unsupported("source policies".to_owned()).to_string();
         assert_eq!(build_with_policies(client, "checker").await, (!builds).then_some(refusal));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_with_instructions_may_grow_but_must_be_readable() {
+    let packet = |kind, data: &str| Packet { kind, data: data.into(), ..Packet::default() };
+    for content in ["longer", ""] {
+        let client = Endpoint::default().client("uid:0", Arc::new(Fetcher));
+        let transfer = vec![
+            packet(Packet::DATA, content),
+            packet(Packet::DATA, ""),
+            packet(Packet::FINISH, ""),
+        ];
+        offer(&client.sessions, transfer).await;
+        let session = client.sessions.get("one").await.unwrap();
+        let read = session.read_files("context", &["file".to_owned()]).await;
+        if content.is_empty() {
+            assert!(read.unwrap_err().to_string().contains("cannot be read"));
+        } else {
+            assert_eq!(read.unwrap()["file"], content.as_bytes());
+        }
     }
 }

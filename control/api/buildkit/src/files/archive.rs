@@ -1,7 +1,7 @@
 //! Writes a listed directory as a tar archive while its contents arrive. Pure.
 
 use super::{
-    download::{Download, Piece},
+    download::{Download, Piece, Sizes},
     listing::{CAPABILITIES, Entry, Kind, Listing},
 };
 use std::{collections::BTreeSet, mem};
@@ -20,11 +20,21 @@ pub struct ExtraFile {
     pub content: Vec<u8>,
 }
 
+/// A file that did not have its listed size.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Resized {
+    /// Relative to the context.
+    pub path: Vec<u8>,
+    /// In the archive, zeros may follow the bytes that are used.
+    pub sizes: Sizes,
+}
+
 /// What [`Archive::poll_bytes`] has.
 pub(super) enum Packed {
     Bytes(Vec<u8>),
     /// The download needs a packet from the client.
     Waiting,
+    /// All of the client's files are written.
     Complete,
 }
 
@@ -32,58 +42,82 @@ pub(super) struct Archive {
     pub(super) listing: Listing,
     pub(super) download: Download,
     omitted: BTreeSet<usize>,
-    /// `None` once the archive's end is written.
-    extra: Option<ExtraFile>,
+    /// At most one for each entry of the listing.
+    pub(super) resized: Vec<Resized>,
     tar: Builder<Vec<u8>>,
-    /// Position of the entry whose header comes next.
+    /// Position of the entry that is being written, or comes next.
     next: usize,
-    /// The size of the file whose content is being written.
-    content: Option<u64>,
+    /// The size in that entry's header.
+    announced: u64,
+    /// Zeros that are still to be written for a large file that has shrunk.
+    missing: u64,
 }
 
 impl Archive {
-    pub(super) fn new(listing: Listing, omitted: BTreeSet<usize>, extra: ExtraFile) -> Archive {
+    pub(super) fn new(listing: Listing, omitted: BTreeSet<usize>) -> Archive {
         let wanted = (0..listing.entries().len()).filter(|id| !omitted.contains(id));
         let download = Download::new(&listing, wanted);
         let tar = Builder::new(Vec::new());
-        Archive { listing, download, omitted, extra: Some(extra), tar, next: 0, content: None }
+        Archive {
+            listing,
+            download,
+            omitted,
+            resized: Vec::new(),
+            tar,
+            next: 0,
+            announced: 0,
+            missing: 0,
+        }
     }
 
     pub(super) fn poll_bytes(&mut self) -> Packed {
         while self.tar.get_ref().len() < CHUNK {
-            if let Some(size) = self.content {
-                match self.download.poll_piece() {
-                    Some(Piece::Data(data)) => self.tar.get_mut().extend_from_slice(&data),
-                    Some(Piece::End) => {
-                        pad(&mut self.tar, size);
-                        self.content = None;
-                    }
-                    None => return Packed::Waiting,
+            if self.missing > 0 {
+                let zeros = self.missing.min(CHUNK as u64);
+                self.tar.get_mut().extend(std::iter::repeat_n(0, zeros as usize));
+                self.missing -= zeros;
+                continue;
+            }
+            let Some(entry) = self.listing.entries().get(self.next) else {
+                if self.tar.get_ref().is_empty() {
+                    return Packed::Complete;
                 }
-            } else if let Some(entry) = self.listing.entries().get(self.next) {
-                let size = if self.omitted.contains(&self.next) { 0 } else { entry.size() };
-                write_header(&mut self.tar, &self.listing, entry, size);
-                self.content = (size > 0).then_some(size);
-                self.next += 1;
-            } else if let Some(extra) = self.extra.take() {
-                self.write_end(extra);
-            } else if self.tar.get_ref().is_empty() {
-                return Packed::Complete;
-            } else {
                 break;
+            };
+            if entry.size() == 0 || self.omitted.contains(&self.next) {
+                write_header(&mut self.tar, &self.listing, entry, 0);
+                self.next += 1;
+                continue;
+            }
+            match self.download.poll_piece() {
+                Some(Piece::Start(size)) => {
+                    write_header(&mut self.tar, &self.listing, entry, size);
+                    self.announced = size;
+                }
+                Some(Piece::Data(data)) => self.tar.get_mut().extend_from_slice(&data),
+                Some(Piece::End(sizes)) => {
+                    if sizes.sent != sizes.listed {
+                        self.resized.push(Resized { path: entry.path.clone(), sizes });
+                    }
+                    pad(&mut self.tar, self.announced);
+                    self.missing = self.announced - sizes.used;
+                    self.next += 1;
+                }
+                None => return Packed::Waiting,
             }
         }
         Packed::Bytes(mem::take(self.tar.get_mut()))
     }
 
-    fn write_end(&mut self, ExtraFile { name, content }: ExtraFile) {
+    /// The last bytes of the archive, after [`Packed::Complete`].
+    pub(super) fn end(mut self, ExtraFile { name, content }: ExtraFile) -> Vec<u8> {
         let size = content.len() as u64;
         let kind = Kind::File(size);
         let entry = Entry { path: name.into(), kind, modified: 0, mode: 0o600, capabilities: None };
         write_header(&mut self.tar, &self.listing, &entry, size);
         self.tar.get_mut().extend_from_slice(&content);
         pad(&mut self.tar, size);
-        self.tar.finish().expect("writing to memory cannot fail");
+        self.tar.into_inner().expect("writing to memory cannot fail")
     }
 }
 

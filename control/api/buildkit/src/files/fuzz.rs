@@ -1,8 +1,8 @@
 //! Random clients, honest and damaged, against the listing, the download and the archive.
 
 use super::{
-    archive::{Archive, ExtraFile, Packed},
-    download::MAX_AHEAD,
+    archive::{Archive, ExtraFile, Packed, Resized},
+    download::{MAX_AHEAD, MAX_GROWTH, MAX_HELD},
     listing::{DIRECTORY, Listing, SYMLINK},
 };
 use crate::{Error, messages::Stat};
@@ -24,11 +24,21 @@ struct Client {
     stats: Vec<Stat>,
     /// How often it makes a mistake.
     faults: f64,
+    /// The sizes of files that have changed since they were listed, by id.
+    changed: BTreeMap<usize, usize>,
+    /// What the last transfer has reported about them.
+    resized: Vec<Resized>,
 }
 
 impl Client {
     fn new(seed: u64, faults: f64) -> Client {
-        let mut client = Client { random: StdRng::seed_from_u64(seed), stats: Vec::new(), faults };
+        let mut client = Client {
+            random: StdRng::seed_from_u64(seed),
+            stats: Vec::new(),
+            faults,
+            changed: BTreeMap::new(),
+            resized: Vec::new(),
+        };
         client.fill(b"", 0);
         client
     }
@@ -90,37 +100,34 @@ impl Client {
         let mut listing = Listing::default();
         self.stats.iter().try_for_each(|stat| listing.add(stat.clone()))?;
         let extra = ExtraFile { name: "extra".to_owned(), content: b"list".to_vec() };
-        let mut archive = Archive::new(listing, omitted.clone(), extra);
+        let mut archive = Archive::new(listing, omitted.clone());
         let mut unsent = BTreeMap::new();
         let mut tar = Vec::new();
         loop {
             match archive.poll_bytes() {
                 Packed::Bytes(bytes) => tar.extend_from_slice(&bytes),
-                Packed::Complete => return Ok(tar),
+                Packed::Complete => {
+                    self.resized.clone_from(&archive.resized);
+                    tar.extend(archive.end(extra));
+                    return Ok(tar);
+                }
                 Packed::Waiting => {
                     while let Some(id) = archive.download.poll_request() {
                         assert!(!omitted.contains(&id));
-                        unsent.insert(id, self.stats[id].size as usize);
+                        let listed = self.stats[id].size as usize;
+                        unsent.insert(id, *self.changed.get(&id).unwrap_or(&listed));
                     }
                     let id = *Vec::from_iter(unsent.keys()).choose(&mut self.random).unwrap();
                     let id = *id;
                     let left = unsent.remove(&id).unwrap();
-                    let mut length = self.random.random_range(left.min(1)..=left.min(PIECE));
+                    let length = self.random.random_range(left.min(1)..=left.min(PIECE));
                     if left > 0 {
                         unsent.insert(id, left - length);
                     }
-                    let mut named = id;
-                    if self.errs() {
-                        // Either makes the file too short or too long, or was never requested.
-                        length = if left == 0 { 1 } else { 0 };
-                        named = *[id, usize::MAX].choose(&mut self.random).unwrap();
-                    }
-                    archive.download.handle_data(
-                        &archive.listing,
-                        named,
-                        &vec![id as u8; length],
-                    )?;
-                    assert!(archive.download.buffered() <= MAX_AHEAD + PIECE as u64);
+                    let named = if self.errs() { usize::MAX } else { id };
+                    archive.download.handle_data(named, &vec![id as u8; length])?;
+                    let bound = MAX_AHEAD + MAX_HELD + MAX_GROWTH + PIECE as u64;
+                    assert!(archive.download.buffered() <= bound);
                 }
             }
         }
@@ -148,7 +155,12 @@ impl Client {
             assert_eq!(path, stat.path);
             assert!(kind != EntryType::Symlink || link == stat.link);
             let has_content = kind == EntryType::Regular && !omitted.contains(&id);
-            assert!(content == vec![id as u8; if has_content { stat.size as usize } else { 0 }]);
+            let mut size = if has_content { stat.size as usize } else { 0 };
+            if let Some(resized) = self.resized.iter().find(|resized| resized.path == path) {
+                size = resized.sizes.used as usize;
+                content.truncate(size);
+            }
+            assert!(content == vec![id as u8; size]);
         }
         assert_eq!(kinds.len(), self.stats.len() + 1);
     }
@@ -192,4 +204,42 @@ fn large_files_do_not_pile_up_in_memory() {
     client.stats = (b'a'..).zip([12, 5, 5, 12, 1]).map(file).collect();
     let tar = client.transfer(BTreeSet::new()).unwrap();
     client.check(&tar, &BTreeSet::new());
+}
+
+#[test]
+fn files_that_change_their_size_arrive_as_they_were_read() {
+    for seed in 0..200 {
+        let mut client = Client::new(seed, 0.0);
+        for (id, stat) in client.stats.iter().enumerate().filter(|(_, stat)| stat.size > 0) {
+            let size = *[0, 1, 512, 6_000].choose(&mut client.random).unwrap();
+            if size != stat.size as usize {
+                client.changed.insert(id, size);
+            }
+        }
+        let tar = client.transfer(BTreeSet::new()).unwrap();
+        client.check(&tar, &BTreeSet::new());
+        let used = client.resized.iter().map(|resized| resized.sizes.used as usize);
+        assert!(used.eq(client.changed.values().copied()), "{seed}");
+    }
+}
+
+#[test]
+fn a_file_is_cut_only_if_it_is_large_or_has_grown_by_much() {
+    const MIB: usize = 1 << 20;
+    for (listed, sent, used) in [(1, 3, 3), (1, 30, 1), (9, 10, 9), (9, 6, 6), (9, 0, 0)] {
+        let mut client = Client::new(0, 0.0);
+        let file = |name: &str, size: usize| Stat {
+            path: name.into(),
+            size: size as i64,
+            ..Stat::default()
+        };
+        client.stats = vec![file("before", 1), file("changing", listed * MIB), file("next", 1)];
+        client.changed.insert(1, sent * MIB);
+        let tar = client.transfer(BTreeSet::new()).unwrap();
+        client.check(&tar, &BTreeSet::new());
+        let sizes = client.resized[0].sizes;
+        assert_eq!(sizes.used as usize, used * MIB);
+        assert_eq!(sizes.is_cut(), used < sent);
+        assert_eq!(sizes.is_emptied(), sent == 0);
+    }
 }

@@ -1,10 +1,12 @@
 //! Fetches the files of a BuildKit client's build: from its session, or from a Git repository.
 use crate::{error::ApiError, routes::images::transfer::Upload};
 use axum::{body::Bytes, http::StatusCode};
-use shoal_build::{BuildError, ContextKey, Repository, SecretSource, Slot, Staging, UsedPaths};
+use shoal_build::{
+    BuildError, ContextKey, Correction, Repository, SecretSource, Slot, Staging, UsedPaths,
+};
 use shoal_buildkit::{
-    BuildRequest, Directory, Entry, Error, ExtraFile, Filter, Progress, Session, Sessions, Source,
-    ignore_patterns,
+    BuildRequest, Directory, Entry, Error, ExtraFile, Filter, Progress, Resized, Session, Sessions,
+    Source, ignore_patterns,
 };
 use shoal_common::{boxed, spawn_blocking};
 use std::{
@@ -19,6 +21,8 @@ const IGNORE: &str = ".dockerignore";
 const TRANSFERRING: &str = "transferring context:";
 /// Interval at which the client is told how much it has sent.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
+/// Incomplete files of a context that a warning names. Further ones are counted.
+const MAX_NAMED: usize = 10;
 
 pub(super) struct Fetcher<'a> {
     pub(super) staging: &'a Staging,
@@ -174,7 +178,7 @@ impl DirectoryCopy<'_> {
         if !reuses_files {
             list.forget_kept();
         }
-        let mut packing = spawn_blocking(move || {
+        let (mut packing, mut list) = spawn_blocking(move || {
             let mut omitted = BTreeSet::new();
             for (position, entry) in transfer.entries().iter().enumerate() {
                 if list.add(&entry.path, entry.size(), entry.modified) {
@@ -186,21 +190,64 @@ impl DirectoryCopy<'_> {
                 kept = omitted.len(),
                 "fetching a context"
             );
-            transfer.pack(omitted, ExtraFile { name: list.name, content: list.content })
+            (transfer.pack(omitted), list)
         })
         .await?;
         let (mut pipe, tar) = Pipe::new(progress);
         let send = async move {
             while let Some(bytes) = packing.next_bytes().await? {
                 if !pipe.send(bytes, packing.received()).await {
-                    break;
+                    return Ok(());
                 }
             }
-            pipe.finish(packing.received());
+            for warning in warnings(packing.resized()) {
+                progress.warn(warning).await;
+            }
+            let resized = packing.resized().iter();
+            list.correct(
+                resized.map(|file| Correction { path: &file.path, size: file.sizes.used }),
+            );
+            let received = packing.received();
+            let end = packing.end(ExtraFile { name: list.name, content: list.content });
+            pipe.send(end, received).await;
+            pipe.finish(received);
             Ok(())
         };
         both(send, staging.unpack(self.slot, Box::new(tar), Some(self.key.clone()))).await
     }
+}
+
+/// Names the files whose content in the build may not be what the user expects.
+fn warnings(resized: &[Resized]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut unnamed = 0;
+    for Resized { path, sizes } in resized {
+        let path = String::from_utf8_lossy(path);
+        tracing::debug!(%path, ?sizes, "a file of a context has changed its size");
+        let warning = if sizes.is_emptied() {
+            format!(
+                "{path:?} is empty in this build, because your client cannot read it or it has just \
+                 been emptied: check its permissions, or list it in .dockerignore"
+            )
+        } else if sizes.is_cut() {
+            format!(
+                "{path:?} grew during the transfer, so this build has only its first {} bytes",
+                sizes.used
+            )
+        } else {
+            continue;
+        };
+        if warnings.len() < MAX_NAMED {
+            warnings.push(warning);
+        } else {
+            unnamed += 1;
+        }
+    }
+    if unnamed > 0 {
+        warnings
+            .push(format!("further files that are empty or incomplete in this build: {unnamed}"));
+    }
+    warnings
 }
 
 /// Passes an archive to the thread that unpacks it, and shows the client how much it has sent.
@@ -238,4 +285,24 @@ async fn both(
     let send = async { send.await.map_err(ApiError::from) };
     let unpack = async { unpack.await.map_err(ApiError::from) };
     tokio::try_join!(send, unpack).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_buildkit::Sizes;
+
+    fn resized(path: &str, sent: u64, used: u64) -> Resized {
+        Resized { path: path.into(), sizes: Sizes { listed: 5, sent, used } }
+    }
+
+    #[test]
+    fn only_empty_and_cut_files_cause_warnings_and_not_too_many() {
+        let found = warnings(&[resized("whole", 9, 9), resized("key", 0, 0), resized("log", 9, 5)]);
+        assert_eq!(found.len(), 2);
+        assert!(found[0].starts_with("\"key\" is empty in this build"), "{found:?}");
+        assert!(found[1].ends_with("only its first 5 bytes"), "{found:?}");
+        let found = warnings(&vec![resized("key", 0, 0); MAX_NAMED + 3]);
+        assert!(found[MAX_NAMED].ends_with(": 3"), "{found:?}");
+    }
 }
