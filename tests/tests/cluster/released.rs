@@ -148,6 +148,12 @@ fn a_directory_of_release_0_5_is_opened_with_all_that_is_in_it() {
     assert_eq!(open(&archive_named("release-0.5.0", 7)), "7");
 }
 
+/// This release added fields to format 7, too.
+#[test]
+fn a_directory_of_release_0_6_is_opened_with_all_that_is_in_it() {
+    assert_eq!(open(&archive_named("release-0.6.0", 7)), "7");
+}
+
 /// Returns the format that the cluster has afterwards.
 fn open(archive: &Path) -> String {
     let cluster = Cluster::builder().clients(1).without_daemons().start().unwrap();
