@@ -142,7 +142,7 @@ fn deployments_keep_the_protection_and_a_restore_keeps_the_standbys_newer_copy()
     sh(one, "shoal service scale -d shop_db=1");
     let due = advised(one, "takeover-due", "volume shop_rows");
     let recover = due.command("shoal volume recover *", &[]);
-    says(&format!("{recover} <<<n"), "Recovering shop_rows from the standby copy on node2");
+    says(&format!("! {recover} <<<n"), "Recovering shop_rows from the standby copy on node2");
     let waits = advised(one, "volume-unavailable", "service shop_db");
     says(&waits.command("shoal backup restore *", &[]), "newest copy of shop_rows is the standby");
     sh_until(one, "shoal service exec shop_db cat /data/row", "saved");

@@ -203,6 +203,7 @@ fn a_standby_that_cannot_follow_keeps_its_copy_and_an_operator_takes_over() {
         asked.stdout.contains("will be lost") && asked.stdout.contains("switch that host off"),
         "{asked:?}"
     );
+    sh_fails(one, "shoal volume takeover data </dev/null", "nothing was changed");
     assert_eq!(one.standbys().unwrap()[0].state, "writer-away");
     due.follow("shoal volume takeover *", &[]);
     sh_until(one, "shoal service exec app cat /more/row", "second");

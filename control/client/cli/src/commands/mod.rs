@@ -294,6 +294,15 @@ fn confirmed(question: &str) -> bool {
     read.is_ok() && answer.trim().eq_ignore_ascii_case("y")
 }
 
+/// Asks before one of Shoal's own changes, unless `force` is given. Docker's prunes succeed without
+/// consent, but a script that recovers a volume must learn that nothing has happened.
+fn require_consent(force: bool, warning: &str) -> CliResult<()> {
+    if force || confirmed(&format!("WARNING! {warning}\nAre you sure you want to continue?")) {
+        return Ok(());
+    }
+    Err(CliError::usage("nothing was changed: confirm, or add --force"))
+}
+
 /// Like [`each`], for up to [`PARALLEL`] objects at the same time. Prints the name of each object
 /// that `act` succeeded for, in their order.
 async fn together(names: &[String], act: impl AsyncFn(&str) -> CliResult<()>) -> CliResult<()> {

@@ -132,7 +132,7 @@ fn print_total(bytes: i64) {
 }
 
 /// Asks, unless `force` is given.
-pub(super) fn confirm(force: bool, warning: &str) -> CliResult<()> {
+fn confirm(force: bool, warning: &str) -> CliResult<()> {
     let question = format!("WARNING! {warning}\nAre you sure you want to continue?");
     match force || confirmed(&question) {
         true => Ok(()),

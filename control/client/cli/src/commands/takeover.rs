@@ -1,5 +1,5 @@
 //! `volume takeover`.
-use super::{prune::confirm, volume_move::patiently};
+use super::{require_consent, volume_move::patiently};
 use crate::{
     client::Client,
     error::{CliError, CliResult},
@@ -21,7 +21,7 @@ pub(super) async fn run(client: &Client, volume: &str, force: bool) -> CliResult
     if force {
         eprintln!("WARNING: {warning}");
     }
-    confirm(force, &warning)?;
+    require_consent(force, &warning)?;
     client.post_empty(&format!("{PATH}/{}/takeover", escape(volume))).await?;
     let mut shown = String::new();
     loop {

@@ -1,5 +1,5 @@
 //! `volume ls --cluster` and `volume prune --old`: the copies of volumes on all nodes.
-use super::confirmed;
+use super::require_consent;
 use crate::{
     args::{Listing, PruneAll},
     client::Client,
@@ -84,12 +84,9 @@ pub(super) async fn prune(client: &Client, prune: &PruneAll) -> CliResult<()> {
         spare_newer(client, &mut old).await?;
     }
     let names: String =
-        old.iter().map(|copy| format!("  {} on {}\n", copy.name, copy.node)).collect();
-    let question = format!(
-        "WARNING! This will remove these old copies:\n{names}Are you sure you want to continue?"
-    );
-    if !old.is_empty() && !prune.force && !confirmed(&question) {
-        return Ok(());
+        old.iter().map(|copy| format!("\n  {} on {}", copy.name, copy.node)).collect();
+    if !old.is_empty() {
+        require_consent(prune.force, &format!("This will remove these old copies:{names}"))?;
     }
     let (mut freed, mut outcome) = (0, Ok(()));
     for copy in old {

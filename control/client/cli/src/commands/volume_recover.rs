@@ -1,5 +1,5 @@
 //! `volume recover`, and the look at a volume's copies before another command replaces one.
-use super::{backups, current_volumes, prune::confirm, takeover};
+use super::{backups, current_volumes, require_consent, takeover};
 use crate::{
     args::VolumeRecover,
     client::Client,
@@ -52,7 +52,7 @@ async fn carry_out(client: &Client, plan: &RecoveryPlan, force: bool) -> CliResu
     if source.kind == CopyKind::Standby {
         return takeover::run(client, &source.name, force).await;
     }
-    confirm(
+    require_consent(
         force,
         "Tasks will continue without the writes that this copy lacks. No copy is deleted.",
     )?;

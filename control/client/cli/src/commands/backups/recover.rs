@@ -3,7 +3,7 @@ use super::{POLL_INTERVAL, enable, follow, overview, unnamed};
 use crate::{
     args::VolumeRecover,
     client::Client,
-    commands::{each, prune::confirm, volume_recover},
+    commands::{each, require_consent, volume_recover},
     error::CliResult,
     text::{at, number},
 };
@@ -45,7 +45,7 @@ pub(super) async fn run(client: &Client, force: bool, trial: bool) -> CliResult<
         listed(nodes.gone.iter().map(host)),
         listed(lost.iter().map(|name| volume_and_service(name).0))
     );
-    confirm(force, &warning)?;
+    require_consent(force, &warning)?;
     for node in &nodes.gone {
         if let Some(successor) = nodes.successor(node) {
             inherit_labels(client, at(successor, "/ID"), node).await?;
