@@ -68,7 +68,13 @@ pub(crate) async fn start_empty(client: &Client, volume: &str) -> CliResult<()> 
 /// Says which services wait from now on, because their volumes are on the node with this id. A
 /// daemon that cannot tell has no tasks that wait.
 pub(crate) async fn warn_of_those_on(client: &Client, node: &str) {
-    let all: Vec<CurrentVolume> = client.get(PATH).await.unwrap_or_default();
+    let mut all: Vec<CurrentVolume> = client.get(PATH).await.unwrap_or_default();
+    // In doubt, the warning stays.
+    if !all.is_empty()
+        && let Ok(unused) = super::volume_move::unused_paths(client, node).await
+    {
+        all.retain(|volume| !unused.contains(&volume.name));
+    }
     for volume in all.iter().filter(|volume| volume.node_id == node && !volume.services.is_empty())
     {
         let (name, services) = (&volume.name, volume.services.join(", "));

@@ -1,16 +1,17 @@
 //! `volume move`, and the moves before a drain. The leader moves; this only asks and watches.
 mod followers;
 
-use super::{transfer_progress::TransferProgress, volume_copies};
+use super::{task, transfer_progress::TransferProgress, volume_copies};
 use crate::{
     args::VolumeMove,
     client::Client,
     error::{CliError, CliResult},
-    text::{at, escape, size},
+    text::{at, escape, list, size},
 };
 use followers::Followers;
 use serde_json::Value;
-use shoal_model::{MoveStatus, VolumeCopy};
+use shoal_common::clean_path;
+use shoal_model::{MoveStatus, VolumeCopy, data::DataId};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -67,9 +68,17 @@ async fn transfer(
 /// Moves the volumes that services have on a node, one after the other.
 pub(super) async fn all_from(client: &Client, node: &str) -> CliResult<()> {
     let node: Value = client.get(&format!("/nodes/{}", escape(node))).await?;
-    let is_due = |c: &VolumeCopy| {
+    let is_claimed = |c: &VolumeCopy| {
         c.node_id == at(&node, "/ID") && c.state == "current" && !c.services.is_empty()
     };
+    let unused = unused_paths(client, at(&node, "/ID")).await?;
+    for path in &unused {
+        println!(
+            "{path} stays on {}: its services no longer mount it.",
+            at(&node, "/Description/Hostname")
+        );
+    }
+    let is_due = |copy: &VolumeCopy| is_claimed(copy) && !unused.contains(&copy.name);
     while let Some(copy) = volume_copies::all(client, false).await?.into_iter().find(is_due) {
         let asked =
             VolumeMove { volume: copy.name, from: Some(copy.node_id), ..Default::default() };
@@ -81,6 +90,38 @@ pub(super) async fn all_from(client: &Client, node: &str) -> CliResult<()> {
         }
     }
     Ok(())
+}
+
+/// The host paths on the node with this id that their services have stopped mounting. The claims stay, so
+/// that a rollback finds the data.
+pub(super) async fn unused_paths(client: &Client, node: &str) -> CliResult<Vec<String>> {
+    let mut copies = volume_copies::all(client, false).await?;
+    copies.retain(|copy| copy.node_id == node && !copy.services.is_empty());
+    let services: Vec<Value> = client.get("/services").await?;
+    let tasks = task::find(client, "node", &[node.to_owned()], &[]).await?;
+    copies.retain(|copy| is_unused_path(copy, &services, &tasks));
+    Ok(copies.into_iter().map(|copy| copy.name).collect())
+}
+
+/// `tasks` are those of the path's node.
+fn is_unused_path(copy: &VolumeCopy, services: &[Value], tasks: &[Value]) -> bool {
+    let path = DataId::parse(&copy.name);
+    if path.host_path().is_none() {
+        return false;
+    }
+    let mut specs = Vec::new();
+    for service in services {
+        if copy.services.iter().any(|name| name == at(service, "/Spec/Name")) {
+            specs.push(&service["Spec"]["TaskTemplate"]);
+            let running = tasks.iter().filter(|task| {
+                task["ServiceID"] == service["ID"] && task["DesiredState"] == "running"
+            });
+            specs.extend(running.map(|task| &task["Spec"]));
+        }
+    }
+    let mounts = specs.into_iter().flat_map(|spec| list(spec, "/ContainerSpec/Mounts"));
+    let mut sources = mounts.map(|mount| clean_path(at(mount, "/Source")));
+    !sources.any(|source| DataId::parse(&source).overlaps(&path))
 }
 
 /// Shows the progress until the move is over. Returns the reason if it has failed.
@@ -121,5 +162,29 @@ pub(super) async fn patiently<T>(ask: impl AsyncFn() -> CliResult<T>) -> CliResu
                     .map_err(|error| CliError::io("the move continues in the background", error));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_host_path_holds_up_a_drain_only_while_its_service_mounts_it() {
+        let mounting =
+            |source: &str| json!({ "ContainerSpec": { "Mounts": [{ "Source": source }] } });
+        let is_unused = |name: &str, of_service: &str, of_task: &str| {
+            let services = vec!["web".to_owned()];
+            let copy = VolumeCopy { name: name.to_owned(), services, ..VolumeCopy::default() };
+            let spec = json!({ "Name": "web", "TaskTemplate": mounting(of_service) });
+            let task =
+                json!({ "ServiceID": "1", "DesiredState": "running", "Spec": mounting(of_task) });
+            is_unused_path(&copy, &[json!({ "ID": "1", "Spec": spec })], &[task])
+        };
+        assert!(is_unused("/srv/old", "/srv/older", "files"));
+        assert!(!is_unused("/srv/old", "/srv/old/conf/", "files"));
+        assert!(!is_unused("/srv/old", "/srv/new", "/srv/old"), "its update has not finished");
+        assert!(!is_unused("rows", "files", "files"), "a volume can be moved");
     }
 }
