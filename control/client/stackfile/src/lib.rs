@@ -230,6 +230,7 @@ fn convert_within(
     }
     let project = variable(PROJECT_NAME).unwrap_or_default();
     shared_network::apply(services, &project, &mut stack, &mut all_needs, &mut remarks)?;
+    order::add_implied(services, &mut all_needs, &mut remarks);
     stack.order = order::sorted(all_needs)?;
     one_host::apply(services, &mut stack, files, &mut remarks).map_err(StackError::ComposeKey)?;
     objects.requests(&mut stack, files, variable, &mut remarks).map_err(StackError::Object)?;

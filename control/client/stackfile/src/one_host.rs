@@ -147,8 +147,10 @@ impl Conversion<'_> {
         } else if !own.is_empty() {
             self.remarks.ignored.push(self.path("container_name"));
         }
-        let has_alias = |link: &String| link.split_once(':').is_some_and(|(to, name)| to != name);
-        if !texts(&self.service["links"])?.iter().all(has_alias) {
+        let is_known = |link: &String| {
+            services.contains_key(link.split_once(':').map_or(link.as_str(), |(target, _)| target))
+        };
+        if !texts(&self.service["links"])?.iter().all(is_known) {
             self.remarks.ignored.push(self.path("links"));
         }
         let links = self.links;

@@ -1,10 +1,11 @@
-//! Which services of a file are deployed, and what each waits for: `profiles` and `depends_on`.
+//! Which services of a file are deployed, and what each waits for: `profiles`, `depends_on` and `links`.
 
 use super::{
-    StackError,
+    Remarks, StackError,
     values::{check_keys, flag, texts},
 };
-use serde_json::Value;
+use serde_json::{Map, Value};
+use shoal_model::pointers::list;
 pub use shoal_model::stacks::{Condition, Prerequisite as Need};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,6 +59,44 @@ pub fn select(file: &mut Value, profiles: &[String]) -> Result<Vec<String>, Stac
         services.insert(name, service);
     }
     Ok(left_out.into_iter().map(|(name, _)| name).collect())
+}
+
+/// Adds the order that Compose takes from `links` and `volumes_from`. Swarm ignores both keys, so its
+/// files may have circles and services that fail. Neither stops a deployment.
+pub(super) fn add_implied(
+    services: &Map<String, Value>,
+    needs: &mut BTreeMap<String, Vec<Need>>,
+    remarks: &mut Remarks,
+) {
+    let mut extended = needs.clone();
+    for (name, own) in &mut extended {
+        let entries =
+            ["/links", "/volumes_from"].into_iter().flat_map(|key| list(&services[name], key));
+        for other in entries.filter_map(|entry| entry.as_str()?.split(':').next()) {
+            if other != name
+                && services.contains_key(other)
+                && own.iter().all(|need| need.service != other)
+            {
+                own.push(Need {
+                    service: other.to_owned(),
+                    condition: Condition::Started,
+                    is_required: false,
+                    restarts: false,
+                });
+            }
+        }
+    }
+    if extended == *needs {
+        return;
+    }
+    if let Err(StackError::Circle { steps, .. }) = sorted(extended.clone()) {
+        remarks.warnings.push(format!(
+            "`links` and `volumes_from` give no start order, because they form a circle: {}",
+            steps.join(" -> ")
+        ));
+    } else {
+        *needs = extended;
+    }
 }
 
 /// The services with their needs, each behind those that it needs. These must be among them.

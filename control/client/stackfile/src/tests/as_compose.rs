@@ -71,3 +71,20 @@ fn a_network_that_cannot_be_shared_is_rejected() {
         assert!(with_client(keys).unwrap_err().contains(expected), "{keys}");
     }
 }
+
+#[test]
+fn links_give_a_start_order_unless_they_form_a_circle() {
+    let converted = |of_php: &str| {
+        let text = format!(
+            "services: {{ nginx: {{ image: a, links: [php] }}, php: {{ image: a, links: {of_php} }}, \
+             sql: {{ image: a }} }}"
+        );
+        read(&text, "/", &|_| Ok(Vec::new()), &|_| None).unwrap()
+    };
+    let (stack, ignored) = converted("['sql:db']");
+    assert_eq!(Vec::from_iter(stack.order.iter().map(|(key, _)| key)), ["sql", "php", "nginx"]);
+    assert!(ignored.is_empty(), "{ignored:?}");
+    let (stack, _) = converted("[nginx]");
+    assert!(stack.order.iter().all(|(_, needs)| needs.is_empty()));
+    assert!(stack.warnings.concat().contains("nginx -> php -> nginx"), "{:?}", stack.warnings);
+}
