@@ -21,7 +21,7 @@ mod recovery;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use advice::{advice, during_takeover, left_behind};
+pub(crate) use advice::{advice, during_outage, during_takeover, left_behind};
 pub use ages::{Measured, add_measurements, add_snapshots, is_only_current};
 pub use clocks::allow_for_wrong_clocks;
 pub use findings::findings;

@@ -9,33 +9,51 @@ use crate::{
 };
 use shoal_common::kept_volumes::Reason;
 use shoal_model::{
-    State, Timestamp, VolumeClaim,
+    NodeState, State, Timestamp, VolumeClaim,
     backups::{HISTORIES, volume_and_service},
     copies::{CopyKind, ListedCopy},
     data::DataId,
 };
 
-/// The first ways out for a task whose volume is out of reach. `None` if there is no other copy.
+/// The way out for a task whose volume is out of reach. `volume recover` chooses among standbys,
+/// backups and old copies, so their own commands are not named. `None` if there is no other copy.
 pub(crate) fn advice(state: &State, volume: &str) -> Option<String> {
     let data = DataId::parse(volume);
     if !data.abilities().can_be_copied {
         return from_backup(state, &data);
     }
     let copies = list(state, &Reports::new(), Some(volume)).copies;
-    let first = |kind: CopyKind| copies.iter().find(|copy| copy.kind == kind);
     if copies.iter().all(|copy| copy.kind == CopyKind::Current) {
         return None;
     }
-    let mut ways = vec![format!(
-        "list its copies and recover from the newest: `shoal volume recover {volume}`"
-    )];
-    if let Some(standby) = first(CopyKind::Standby) {
-        ways.push(format!("use {standby}: `shoal volume takeover {volume}`"));
+    Some(format!("list its copies and recover from the newest: `shoal volume recover {volume}`"))
+}
+
+/// The whole remedy for a task whose volumes are on a node that is down or removed, if they have another
+/// copy. `None` during a takeover, which has its own.
+pub(crate) fn during_outage(state: &State, volumes: &[String]) -> Option<String> {
+    if during_takeover(state, volumes).is_some() {
+        return None;
     }
-    if let Some(time) = first(CopyKind::Snapshot).and_then(|snapshot| snapshot.time) {
-        ways.push(format!("use the backup of {}: `shoal backup restore {volume}`", utc(time)));
-    }
-    Some(ways.join(", or "))
+    let mut copied = volumes.iter().filter(|name| DataId::parse(name).abilities().can_be_copied);
+    copied.find_map(|volume| {
+        let holder = state
+            .nodes
+            .values()
+            .find_map(|node| Some((node, VolumeClaim::on(&node.volume_claims, volume).first()?)));
+        let (node, claim) = holder?;
+        if !claim.removed_node.is_empty() {
+            advice(state, volume)
+        } else if node.status.state == NodeState::Down {
+            let recovery = advice(state, volume)?;
+            Some(format!(
+                "{recovery}; if {} can return, start it instead to lose no writes",
+                node.hostname()
+            ))
+        } else {
+            None
+        }
+    })
 }
 
 /// A backup is the only other copy of a host path. It is named after the mounted part.

@@ -75,7 +75,7 @@ fn the_volumes_of_one_kept_round_come_back_together() {
 }
 
 #[test]
-fn the_advice_in_an_outage_starts_with_recover_and_ends_with_starting_empty() {
+fn the_advice_in_an_outage_has_one_command() {
     let (mut world, ..) = paired("shoal.standby=1m;shoal.backup=@daily");
     world.apply(backups::record(&world.state, (Work::Backup, "rows@db"), Ok(world.now), world.now));
     world.lose("n1");
@@ -84,10 +84,11 @@ fn the_advice_in_an_outage_starts_with_recover_and_ends_with_starting_empty() {
     let all = cluster_status(&world.state, &HealthReports::new(), world.now).findings;
     let remedy = &all.iter().find(|it| it.fault == Fault::VolumeUnavailable).unwrap().remedy;
     let commands = Vec::from_iter(remedy.split('`').skip(1).step_by(2));
-    let first =
-        ["shoal volume recover rows", "shoal volume takeover rows", "shoal backup restore rows"];
-    assert_eq!(commands[..3], first);
-    assert_eq!(commands.last(), Some(&"shoal volume start-empty rows"));
+    assert_eq!(commands, ["shoal volume recover rows"]);
+    assert!(
+        remedy.ends_with("if host-n1 can return, start it instead to lose no writes"),
+        "{remedy}"
+    );
 }
 
 #[test]

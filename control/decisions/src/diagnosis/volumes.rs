@@ -1,6 +1,9 @@
 //! Tasks that wait for a volume, and tasks that run on another copy than the current one.
 use super::{finding, nodes::selector, plural, services::is_stopped};
-use crate::volumes::{Volumes, Wait, generations, losses::Held, mounts_data, moves};
+use crate::{
+    copies::during_outage,
+    volumes::{Volumes, Wait, generations, losses::Held, mounts_data, moves, own_volumes},
+};
 use shoal_labels::DISPOSABLE;
 use shoal_model::{Fault, Finding, MovePhase, Service, ServiceTaskCounts, Severity, State, Task};
 
@@ -21,7 +24,9 @@ pub(super) fn unavailable(
     let severity = if stopped { Severity::Critical } else { Severity::Warning };
     let what = format!("{} cannot start: {}", plural(waits.len(), "task"), wait.what);
     let object = format!("service {}", service.name());
-    let found = finding(severity, Fault::VolumeUnavailable, &object, what, wait.remedy.clone());
+    let remedy = during_outage(state, &own_volumes(service, first));
+    let remedy = remedy.unwrap_or_else(|| wait.remedy.clone());
+    let found = finding(severity, Fault::VolumeUnavailable, &object, what, remedy);
     Some(Finding { since: Some(first.meta.created), ..found })
 }
 

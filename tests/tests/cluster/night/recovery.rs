@@ -144,7 +144,8 @@ fn deployments_keep_the_protection_and_a_restore_keeps_the_standbys_newer_copy()
     let recover = due.command("shoal volume recover *", &[]);
     says(&format!("! {recover} <<<n"), "Recovering shop_rows from the standby copy on node2");
     let waits = advised(one, "volume-unavailable", "service shop_db");
-    says(&waits.command("shoal backup restore *", &[]), "newest copy of shop_rows is the standby");
+    assert_eq!(waits.command("shoal volume recover *", &[]), recover);
+    says("shoal backup restore shop_rows", "newest copy of shop_rows is the standby");
     sh_until(one, "shoal service exec shop_db cat /data/row", "saved");
     let kept = advised(one, "copy-kept", "volume shop_rows").look();
     sh_fails(one, &format!("{recover} -f"), "name it with --from");

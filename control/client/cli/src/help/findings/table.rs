@@ -490,7 +490,8 @@ entries! {
             meaning: "A task cannot start, because it cannot run on the node that has its data, or \
                 the data is gone from there.",
             fix: "Start or reactivate that node, which loses no writes. If the node or its disk is \
-                lost, run `shoal volume recover VOLUME`.",
+                lost, run `shoal volume recover VOLUME`. To start without the data, run \
+                `shoal volume start-empty VOLUME`.",
             guide: "data/volume-recovery.md",
         }
         VolumeSplit {
