@@ -109,7 +109,14 @@ async fn list(client: &Client, format: Option<&str>) -> CliResult<()> {
         };
         let next = match one.transfer {
             Some(transfer) => format!("running: {transfer}"),
-            None => one.next.map_or("paused".to_owned(), utc),
+            None => match one.next {
+                // The leader saves one volume at a time.
+                Some(next) if !one.lost && Some(next.0) <= Utc::now().timestamp_nanos_opt() => {
+                    "queued".to_owned()
+                }
+                Some(next) => utc(next),
+                None => "paused".to_owned(),
+            },
         };
         table.row(vec![
             name.to_owned(),
