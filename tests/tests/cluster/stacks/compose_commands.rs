@@ -44,7 +44,11 @@ fn a_project_is_run_with_the_commands_of_compose() {
         assert_eq!(run(&unread), "3000000", "unread input costs no output");
     }
 
-    run("shoal service scale -d shop_web=3; c stop");
+    let stops = run("shoal service scale -d shop_web=3 >&2; c -p shop stop");
+    assert_eq!(
+        stops, "Stopping service shop_web\nStopping service shop_db",
+        "the revision's order"
+    );
     assert_eq!(run(states), "db=exited web=exited");
     run("shoal token create --role deployer --stack shop ci >token");
     let as_deployer = |line: &str| format!("export SHOAL_TOKEN=$(cat token); {line}");

@@ -1,7 +1,7 @@
 //! `stack deploy` with the files of one host.
-use crate::fixture::{ok, outcome};
+use crate::fixture::{SHOAL, ok, outcome, text};
 use shoal_api::{memory::MemorySwarm, testserver::TestServer};
-use std::fs;
+use std::{fs, process::Command};
 
 const FILE: &str = "
 services:
@@ -158,4 +158,25 @@ fn an_ignored_key_of_many_services_hides_no_other() {
     fs::write(&file, text).unwrap();
     let (_, _, errors) = outcome(&server, &["stack", "config", "-c", &file]);
     assert!(errors.contains("options: platform (200 times), services.s.2a.uts"), "{errors}");
+}
+
+#[test]
+fn a_named_project_is_stopped_and_removed_whatever_file_is_near() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yml");
+    let compose = |command: &[&str]| {
+        let mut compose = Command::new(SHOAL);
+        compose.env("SHOAL_HOST", server.host()).current_dir(directory.path());
+        let done = compose.args(["compose", "-p", "other"]).args(command).output().unwrap();
+        assert!(done.status.success(), "{command:?}: {}", text(&done.stderr));
+        text(&done.stdout)
+    };
+    fs::write(&file, "services: { db: { image: a }, web: { image: a } }").unwrap();
+    compose(&["up", "-d"]);
+    fs::write(&file, "services: { unrelated: { image: '${MISSING:?}' } }").unwrap();
+    assert_eq!(compose(&["ps", "--services", "web"]), "web\n");
+    assert_eq!(compose(&["stop"]), "Stopping service other_db\nStopping service other_web\n");
+    compose(&["down"]);
+    assert_eq!(ok(&server, &["service", "ls", "-q"]), "");
 }

@@ -14,7 +14,7 @@ mod up;
 mod versions;
 mod volumes;
 
-use super::{Output, Project, facts, reading::AsCompose};
+use super::{Output, Project, facts, history, reading::AsCompose};
 use crate::{
     args::{Compose, ComposeCommand, ComposeProject, Progress, StackFiles},
     client::Client,
@@ -43,6 +43,8 @@ struct Target<'a> {
     files: StackFiles,
     /// `None` if only its name is given. All services of the stack then count as its own.
     project: Option<Project>,
+    /// Without a project, the order that the last revision has.
+    recorded: Order,
     output: Output,
     is_quiet: bool,
 }
@@ -54,22 +56,30 @@ pub(crate) async fn run(client: &Client, args: Compose) -> CliResult<u8> {
         return Err(CliError::usage("--dry-run works only with `shoal compose up`"));
     }
     let find = |named: &[String]| Target::find(client, &project, named, progress);
+    let deployed = |named: &[String]| Target::deployed_as(client, &project, named, progress);
+    let ordered = async |named: &[String]| deployed(named)?.with_recorded_order().await;
     match command {
         ComposeCommand::Build(args) => images::build(find(&args.services)?, args).await?,
         ComposeCommand::Config(args) => config::run(find(&[])?, &args)?,
-        ComposeCommand::Cp(args) => tasks::copy(&find(&[])?, args).await?,
-        ComposeCommand::Down(args) => down::run(&find(&args.services)?, &args).await?,
-        ComposeCommand::Exec(args) => return tasks::exec(&find(&[])?, args).await,
-        ComposeCommand::Logs(args) => logs::run(&find(&args.services)?, args).await?,
+        ComposeCommand::Cp(args) => tasks::copy(&deployed(&[])?, args).await?,
+        ComposeCommand::Down(args) => down::run(&ordered(&args.services).await?, &args).await?,
+        ComposeCommand::Exec(args) => return tasks::exec(&deployed(&[])?, args).await,
+        ComposeCommand::Logs(args) => logs::run(&deployed(&args.services)?, args).await?,
         ComposeCommand::Ls => super::ls(client, None).await?,
-        ComposeCommand::Ps(args) => ps::run(&find(&args.names)?, args).await?,
+        ComposeCommand::Ps(args) => ps::run(&deployed(&args.names)?, args).await?,
         ComposeCommand::Pull(args) => images::pull(&find(&args.services)?, &args).await?,
-        ComposeCommand::Restart(args) => life::restart(&find(&args.services)?, &args).await?,
-        ComposeCommand::Rm(args) => down::remove_stopped(&find(&args.services)?, &args).await?,
+        ComposeCommand::Restart(args) => {
+            life::restart(&ordered(&args.services).await?, &args).await?
+        }
+        ComposeCommand::Rm(args) => {
+            down::remove_stopped(&ordered(&args.services).await?, &args).await?
+        }
         ComposeCommand::Run(args) => return one_off::run(find(&args.words[..1])?, *args).await,
-        ComposeCommand::Start { services } => life::start(&find(&services)?, &services).await?,
+        ComposeCommand::Start { services } => {
+            life::start(&ordered(&services).await?, &services).await?
+        }
         ComposeCommand::Stop(args) => {
-            life::stop(&find(&args.services)?, &args.services, args.timeout).await?;
+            life::stop(&ordered(&args.services).await?, &args.services, args.timeout).await?;
         }
         ComposeCommand::Up(args) => return up::run(find(&args.services)?, *args, dry_run).await,
         ComposeCommand::Version { short } => {
@@ -88,10 +98,34 @@ impl<'a> Target<'a> {
         named: &[String],
         progress: Option<Progress>,
     ) -> CliResult<Target<'a>> {
+        Target::of(client, files::find(flags)?, named, progress)
+    }
+
+    /// For a command on what is deployed. As in Compose, `-p` without `-f` then reads no file, because
+    /// the nearest one may belong to another project.
+    fn deployed_as(
+        client: &'a Client,
+        flags: &ComposeProject,
+        named: &[String],
+        progress: Option<Progress>,
+    ) -> CliResult<Target<'a>> {
+        match &flags.project_name {
+            Some(name) if flags.file.is_empty() => {
+                Target::of(client, files::Found::only_name(name), named, progress)
+            }
+            _ => Target::find(client, flags, named, progress),
+        }
+    }
+
+    fn of(
+        client: &'a Client,
+        found: files::Found,
+        named: &[String],
+        progress: Option<Progress>,
+    ) -> CliResult<Target<'a>> {
         let is_quiet = progress == Some(Progress::Quiet);
         let output =
             if progress == Some(Progress::Plain) { Output::plain() } else { Output::new(is_quiet) };
-        let found = files::find(flags)?;
         let given = found.name.as_deref();
         let options = AsCompose { directory: found.directory, named };
         let project = if found.files.compose_file.is_empty() {
@@ -107,7 +141,28 @@ impl<'a> Target<'a> {
         {
             return Err(no_such_service(unknown));
         }
-        Ok(Target { client, name, files: found.files, project, output, is_quiet })
+        Ok(Target {
+            client,
+            name,
+            files: found.files,
+            project,
+            recorded: Order::new(),
+            output,
+            is_quiet,
+        })
+    }
+
+    /// A database has to stop after its clients, also without the file that says so.
+    async fn with_recorded_order(mut self) -> CliResult<Target<'a>> {
+        if self.project.is_none()
+            && let Some(listed) = history::list(self.client, &self.name).await?
+            && let Some(last) = listed.revisions.last()
+        {
+            let revision = history::fetch(self.client, &self.name, last.number).await?;
+            let services = revision.content.services.into_iter();
+            self.recorded = services.map(|service| (service.name, service.needs)).collect();
+        }
+        Ok(self)
     }
 
     fn project(&self) -> CliResult<&Project> {
@@ -140,7 +195,10 @@ impl<'a> Target<'a> {
             Some(project) => project.needs()?,
             None => {
                 let lasting = deployed.values().filter(|service| !is_run(service));
-                lasting.map(|service| (self.key_of(service).to_owned(), Vec::new())).collect()
+                with_recorded_needs(
+                    lasting.map(|service| self.key_of(service)).collect(),
+                    &self.recorded,
+                )
             }
         };
         if let Some(name) = named.iter().find(|name| order.iter().all(|(key, _)| key != *name)) {
@@ -149,6 +207,21 @@ impl<'a> Target<'a> {
         order.retain(|(key, _)| named.is_empty() || named.contains(key));
         Ok(order)
     }
+}
+
+/// The `deployed` services in the `recorded` order. A deployer may have written that order, so only
+/// needs of earlier services count, which cannot form a circle.
+fn with_recorded_needs(mut deployed: BTreeSet<&str>, recorded: &Order) -> Order {
+    let mut order = Order::new();
+    for (key, needs) in recorded {
+        if deployed.remove(key.as_str()) {
+            let is_earlier = |need: &&Need| order.iter().any(|(other, _)| *other == need.service);
+            let needs = needs.iter().filter(is_earlier).cloned().collect();
+            order.push((key.clone(), needs));
+        }
+    }
+    order.extend(deployed.into_iter().map(|key| (key.to_owned(), Vec::new())));
+    order
 }
 
 fn is_run(service: &LiveService) -> bool {

@@ -28,6 +28,14 @@ pub(super) struct Found {
     pub(super) name: Option<String>,
 }
 
+impl Found {
+    pub(super) fn only_name(name: &str) -> Found {
+        let files =
+            StackFiles { compose_file: Vec::new(), env_file: Vec::new(), profile: Vec::new() };
+        Found { files, directory: None, name: Some(name.to_owned()) }
+    }
+}
+
 pub(super) fn find(flags: &ComposeProject) -> CliResult<Found> {
     let absolute = |path: &Path| {
         paths::absolute(&path.to_string_lossy())
