@@ -18,6 +18,10 @@ struct SetAside {
     replicas: Option<i64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     labels: BTreeMap<String, String>,
+    /// The seconds that the nodes give the tasks in this stop. A new grace period in the specification
+    /// would reach only new tasks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    timeout: Option<u32>,
 }
 
 /// `None` for a global service or job.
@@ -32,12 +36,12 @@ fn constraints(spec: &mut ServiceSpec) -> &mut Vec<String> {
     placement.constraints.get_or_insert_default()
 }
 
-/// The specification of the stopped service.
-pub fn stopped(spec: &ServiceSpec) -> Result<ServiceSpec, PlanError> {
+/// The specification of the stopped service. `timeout` is in seconds, and replaces its grace period.
+pub fn stopped(spec: &ServiceSpec, timeout: Option<u32>) -> Result<ServiceSpec, PlanError> {
     let mut spec = resumed(spec)?;
     let labels = spec.labels.get_or_insert_default();
     let labels = labels.extract_if(|name, _| name.starts_with(SCALING) || name == CRONJOB_ENABLE);
-    let mut aside = SetAside { replicas: None, labels: labels.collect() };
+    let mut aside = SetAside { replicas: None, labels: labels.collect(), timeout };
     match replicas(&mut spec) {
         Some(count) => aside.replicas = count.replace(0),
         None => constraints(&mut spec).push(NOWHERE.to_owned()),

@@ -15,7 +15,13 @@ services:
       placement: { constraints: [node.role==worker] }
   web: { <<: *base, depends_on: [db], secrets: [password], scale: 2 }
   migrate: { <<: *base, profiles: [tools], depends_on: [db], command: "wget -qO- db/rows" }
-volumes: { data: {} }
+  slow:
+    image: "shoal-web:1"
+    profiles: [tools]
+    stop_grace_period: 100ms
+    command: sh -c 'trap "sleep 1; echo flushed >>/data/log; exit" TERM; touch /up; while :; do sleep 0.1; done'
+    volumes: ["log:/data"]
+volumes: { data: {}, log: {} }
 secrets: { password: { file: password } }
 END
 echo 'services: { web: { environment: [MODE=override] } }' >compose.override.yaml"#;
@@ -56,6 +62,12 @@ fn a_project_is_run_with_the_commands_of_compose() {
     assert_eq!(run("shoal service inspect -f {{.Spec.Mode.Replicated.Replicas}} shop_web"), "3");
     assert_eq!(run(&as_deployer("c cp db:/data/rows . && cat rows")), "one\ntwo");
     assert_eq!(run("shoal service ls --format {{.Name}} | xargs"), "shop_db shop_web");
+
+    for end in ["stop", "down"] {
+        run("c up -d slow; until c exec slow test -e /up; do sleep 0.1; done");
+        run(&as_deployer(&format!("c {end} -t 120 slow")));
+    }
+    assert_eq!(run("c run --rm slow cat /data/log"), "flushed\nflushed");
 
     sh_fails(node, &script(&as_deployer("c down -v")), "needs an admin");
     let removal = run("c down -v");

@@ -202,7 +202,7 @@ pub struct ComposeDown {
     /// Also remove the stack's services that the files do not have
     #[arg(long)]
     pub remove_orphans: bool,
-    /// Kill the tasks after this many seconds, if that is before the end of their stop_grace_period
+    /// Give the tasks this many seconds to stop, in place of their stop_grace_period
     #[arg(short, long, value_name = "SECONDS")]
     pub timeout: Option<u32>,
 }
@@ -225,7 +225,7 @@ pub struct ComposeRemove {
 pub struct ComposeStop {
     /// Services to act on (default: all)
     pub services: Vec<String>,
-    /// Stop all tasks at once, and kill them after this many seconds or their stop_grace_period
+    /// Stop all tasks at once, and give them this many seconds in place of their stop_grace_period
     #[arg(short, long, value_name = "SECONDS")]
     pub timeout: Option<u32>,
 }

@@ -1,7 +1,9 @@
 //! Ends a task: drains it, stops its container, reports the result and frees its network.
 use super::{Order, RunnerContext, Stop};
 use crate::{failure::Failure, handshakes, requests, starts::Start};
+use serde::Deserialize;
 use shoal_containers::{ContainerInfo, ContainerState, RuntimeError};
+use shoal_labels::STOPPED;
 use shoal_model::{ContainerStatus, TaskState};
 use std::time::Duration;
 use tokio::{
@@ -20,6 +22,14 @@ const DRAIN_ROUND_TRIPS: u32 = 8;
 /// connections, so that its peers need not wait for a timeout.
 const VETH_LINGER: Duration = Duration::from_secs(3);
 
+/// What a node needs of the label [`STOPPED`].
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Stopped {
+    /// In seconds.
+    timeout: Option<u32>,
+}
+
 impl RunnerContext {
     pub(super) async fn end_task(
         &self,
@@ -37,7 +47,10 @@ impl RunnerContext {
                     tracing::debug!(task, "drained a task");
                 }
                 let order = orders.borrow().clone();
-                tokio::join!(self.stop(container), self.forbid_restart(&order));
+                tokio::join!(
+                    self.stop_within(container, stop_timeout(&order)),
+                    self.forbid_restart(&order)
+                );
                 (TaskState::Shutdown, "shutdown", None)
             }
             Stop::Unhealthy => {
@@ -125,9 +138,14 @@ impl RunnerContext {
 
     /// Sends the stop signal, and SIGKILL after the grace period.
     pub(super) async fn stop(&self, container: Option<&str>) {
+        self.stop_within(container, None).await;
+    }
+
+    /// The same with another grace period than the container's own.
+    async fn stop_within(&self, container: Option<&str>, grace: Option<Duration>) {
         let Some(id) = container.filter(|id| self.runs(id)) else { return };
         self.stop_sharers(id).await;
-        if let Err(error) = self.runtime.stop(id, None).await {
+        if let Err(error) = self.runtime.stop(id, grace).await {
             tracing::error!(container = id, %error, "cannot stop a container");
         }
     }
@@ -150,6 +168,22 @@ impl RunnerContext {
             Err(error) => {
                 tracing::error!(container = id, %error, "cannot remove a container");
             }
+        }
+    }
+}
+
+/// The time that `compose stop --timeout` gives a task in place of its grace period.
+fn stop_timeout(order: &Order) -> Option<Duration> {
+    let Order::Assigned(assigned) = order else { return None };
+    let task = assigned.task.id.as_str();
+    match serde_json::from_str(assigned.service_labels.get(STOPPED)?) {
+        Ok(Stopped { timeout }) => {
+            tracing::debug!(task, ?timeout, "stopping a task of a stopped service");
+            timeout.map(|seconds| Duration::from_secs(seconds.into()))
+        }
+        Err(error) => {
+            tracing::warn!(task, %error, "cannot read a stop's timeout, so the grace period applies");
+            None
         }
     }
 }

@@ -89,7 +89,7 @@ fn a_start_restores_what_a_stop_has_changed() {
         let mut cluster =
             running(&format!("services: {{ web: {{ image: a, deploy: {deploy} }} }}"));
         let before = web(&mut cluster).spec.clone();
-        let halted = stopped(&stopped(&before).unwrap()).unwrap();
+        let halted = stopped(&stopped(&before, None).unwrap(), Some(30)).unwrap();
         assert!(halted.label(STOPPED).is_some() && halted.label("shoal.scale.max").is_none());
         assert!(halted.mode != before.mode || halted.task_template != before.task_template);
         web(&mut cluster).spec = halted;

@@ -1,7 +1,7 @@
 //! `compose down` and `compose rm`. As in Compose, services of inactive profiles and orphans stay.
 use super::{
     Target, is_run,
-    life::{end_tasks, last_first},
+    life::{end_tasks, last_first, stop_before_removal},
     volumes::Doomed,
 };
 use crate::{
@@ -72,7 +72,8 @@ async fn remove(target: &Target<'_>, client: &Client, args: &ComposeDown) -> Cli
         }
     };
     for group in &groups {
-        end_tasks(client, &Vec::from_iter(group), args.timeout, &delete).await?;
+        stop_before_removal(client, &Vec::from_iter(group), args.timeout).await?;
+        end_tasks(client, &Vec::from_iter(group), None, &delete).await?;
     }
     if staying.is_empty() {
         remove_objects(client, &target.name, &labelled(&label(&target.name)?), true).await?;

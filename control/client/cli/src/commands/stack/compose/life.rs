@@ -18,6 +18,12 @@ use shoal_stack_plan::{LiveService, Plan, Spec as _, stopped};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
+/// A node counts a timeout from the stop signal, which follows the task's drain. This client kills the
+/// task only this much later, for a node of an earlier version or a drain that waits for requests.
+const KILL_DELAY: Duration = Duration::from_secs(5);
+/// Docker's `stop_grace_period`.
+const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+
 pub(super) async fn stop(
     target: &Target<'_>,
     named: &[String],
@@ -27,11 +33,7 @@ pub(super) async fn stop(
     let client = lease.client();
     let halt = async |service: &LiveService| {
         target.output.step(format!("Stopping service {}", service.spec.name()));
-        let changed = service::change(client, &service.id, "", (false, false), |spec| {
-            *spec = stopped(spec).map_err(|error| error.to_string())?;
-            Ok(())
-        });
-        changed.await.map(drop)
+        order_stop(client, service, timeout).await
     };
     let result = async {
         let deployed = target.deployed().await?;
@@ -43,6 +45,32 @@ pub(super) async fn stop(
     };
     let result: CliResult<()> = result.await;
     result.and(lease.finish(Outcome::Succeeded).await)
+}
+
+async fn order_stop(client: &Client, service: &LiveService, timeout: Option<u32>) -> CliResult<()> {
+    let changed = service::change(client, &service.id, "", (false, false), |spec| {
+        *spec = stopped(spec, timeout).map_err(|error| error.to_string())?;
+        Ok(())
+    });
+    changed.await.map(drop)
+}
+
+/// Stops services that are about to be removed. Their nodes read `timeout` from a label, which a
+/// removed service no longer has.
+pub(super) async fn stop_before_removal(
+    client: &Client,
+    services: &[&LiveService],
+    timeout: Option<u32>,
+) -> CliResult<()> {
+    if timeout.is_none() {
+        return Ok(());
+    }
+    let halt = async |service: &LiveService| match order_stop(client, service, timeout).await {
+        // A run has ended meanwhile.
+        Err(error) if error.is_not_found() => Ok(()),
+        result => result,
+    };
+    end_tasks(client, services, timeout, &halt).await
 }
 
 pub(super) async fn start(target: &Target<'_>, named: &[String]) -> CliResult<()> {
@@ -106,7 +134,7 @@ pub(super) fn last_first(mut rest: Order) -> Vec<Vec<String>> {
     groups
 }
 
-/// Calls `end` for each service, and waits until their tasks have ended. It kills them after `timeout`.
+/// Calls `end` for each service, and waits until their tasks have ended. `timeout` is what `end` tells the nodes.
 pub(super) async fn end_tasks(
     client: &Client,
     services: &[&LiveService],
@@ -122,8 +150,11 @@ pub(super) async fn end_tasks(
     }
     let began = Instant::now();
     let grace = services.iter().filter_map(|it| it.spec.container()?.stop_grace_period).max();
-    let limit = PATIENCE + Duration::from_nanos(grace.unwrap_or(0).unsigned_abs());
-    let mut kill_after = timeout.map(|seconds| Duration::from_secs(seconds.into()));
+    let grace = Duration::from_nanos(grace.unwrap_or(0).unsigned_abs());
+    let timeout = timeout.map(|seconds| Duration::from_secs(seconds.into()));
+    let limit = PATIENCE + timeout.unwrap_or(grace);
+    let shortened = timeout.filter(|timeout| *timeout < grace.max(DEFAULT_GRACE));
+    let mut kill_after = shortened.map(|timeout| timeout + KILL_DELAY);
     loop {
         let mut tasks = facts::tasks(client, stack).await?;
         tasks.retain(|task| {
