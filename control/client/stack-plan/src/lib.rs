@@ -15,6 +15,7 @@
 //! | `versions`, `networks`, `bridges` | which secrets, configs and networks change? |
 //! | `data` | what does `shoal_bind_mounts` decide about the mounts? |
 //! | `revisions`, `by_hand` | what is recorded or restored, and what was changed since? |
+//! | `changes` | which changes does the user have to hear of? |
 //! | `one_off`, `stopping` | what do `compose run`, `stop` and `start` make of a service? |
 //! | `takeover` | what does the stack adopt from a Compose project? |
 #![forbid(unsafe_code)]
@@ -22,6 +23,7 @@
 mod as_compose;
 mod bridges;
 mod by_hand;
+mod changes;
 mod cluster;
 mod data;
 mod error;

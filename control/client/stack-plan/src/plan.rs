@@ -40,6 +40,8 @@ pub struct Plan {
 pub struct Messages {
     /// How the files are understood.
     pub notes: Vec<String>,
+    /// What this deployment does, beyond its steps.
+    pub changes: Vec<String>,
     /// What the user may not expect.
     pub warnings: Vec<String>,
 }

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Request {
     /// The wanted objects.
     pub stack: TypedStack,
+    /// The client's host name.
+    pub machine: String,
     /// The project's directory on the client's machine.
     pub directory: String,
     /// A node that reports the same identity for that directory has the project.

@@ -1,6 +1,8 @@
 //! Decides from a manager's previews which services are updated, and which get new tasks.
 use super::{Action, Plan, ServicePlan, Step};
-use crate::{Cluster, LiveService, Request, Spec as _, by_hand, images, reference::made_name};
+use crate::{
+    Cluster, LiveService, Request, Spec as _, by_hand, changes, images, reference::made_name,
+};
 use shoal_common::short_id;
 use shoal_labels::{MAY_FINISH, is_true};
 use shoal_model::{
@@ -47,14 +49,16 @@ impl Plan {
                     service.change("recreation".to_owned());
                     service.replace_tasks(live);
                 }
-                self.messages.notes.extend(service.run_again(request, live));
+                self.messages.changes.extend(service.run_again(request, live));
             }
+            changes::of_service(service, previews.get(&name), request, cluster, &mut self.messages);
             tracing::debug!(service = name, action = ?service.action, fields = ?service.fields, "planned a service");
             if service.replaces == Replaces::All {
                 renewed.insert(service.key.clone());
             }
         }
         self.steps.splice(..0, naming);
+        self.messages.changes.splice(..0, changes::of_origin(&self.services, request, cluster));
         if self.services.iter().all(|service| service.action == Action::Keep) {
             self.steps.retain(|step| !matches!(step, Step::AwaitStop { .. }));
         }

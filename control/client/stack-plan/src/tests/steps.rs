@@ -1,4 +1,5 @@
 //! The steps and messages for one change at a time.
+mod changes;
 mod compose;
 
 use crate::*;

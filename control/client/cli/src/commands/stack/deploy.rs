@@ -91,6 +91,7 @@ async fn deploy(
     };
     let mut request = deployment.with_flags(Request {
         stack,
+        machine: origin.machine.clone(),
         directory,
         identity: FileIdentity::of(project.directory()),
         resolve: match args.resolve_image {

@@ -136,6 +136,7 @@ impl<'a> Deployment<'a> {
     fn explain(&self, plan: &Plan) {
         merged(plan.messages.notes.iter()).iter().for_each(|note| self.output.note(note));
         binds::explain(self, &plan.data);
+        plan.messages.changes.iter().for_each(|change| self.output.note(change));
         let unsent = plan
             .services
             .iter()
