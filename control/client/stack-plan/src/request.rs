@@ -21,7 +21,7 @@ pub struct Request {
     pub prune: bool,
     /// When to look up tags at their registries.
     pub resolve: Resolve,
-    /// The images that were built or sent, and that no registry has.
+    /// The images that no registry is asked for, such as those that were built or sent.
     pub made_images: BTreeSet<String>,
     /// What the user accepts for the data.
     pub consents: Consents,

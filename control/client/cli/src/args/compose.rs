@@ -187,7 +187,7 @@ pub enum PullPolicy {
     /// For a new name, and after "compose pull"
     #[value(alias = "policy")]
     Missing,
-    /// Never; a node still pulls an image that it lacks
+    /// Never; a new image must be on some node, or have "build"
     Never,
 }
 

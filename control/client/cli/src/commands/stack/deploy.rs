@@ -107,8 +107,8 @@ async fn deploy(
         ..Request::default()
     });
     let cluster = facts::objects(deployment).await?;
-    if choices.missing_images.is_some() && request.resolve == Resolve::Changed {
-        request.refreshed_images = images::refreshed(client, &project, &request, &cluster).await?;
+    if choices.missing_images.is_some() {
+        images::apply_policies(deployment, args, &project, &mut request, &cluster).await?;
     }
     if let Some(name) = args.take_over.clone() {
         takeover::prepare(deployment, name, &project, &mut request, &cluster).await?;

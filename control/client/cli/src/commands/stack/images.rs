@@ -5,7 +5,7 @@
 
 mod as_compose;
 
-pub(super) use as_compose::{MissingImages, refreshed};
+pub(super) use as_compose::{MissingImages, apply_policies};
 
 use super::{Output, Project, deploy::Choices, facts};
 use crate::{

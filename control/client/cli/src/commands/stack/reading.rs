@@ -34,6 +34,19 @@ pub(super) struct AsCompose<'a> {
     pub(super) named: &'a [String],
 }
 
+/// Where `compose` takes a service's image from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ImagePolicy {
+    /// From its registry, each time.
+    Always,
+    /// From the cluster, else from its registry, else from a build.
+    Missing,
+    /// From the cluster, else from a build.
+    Never,
+    /// From a build, each time.
+    Build,
+}
+
 /// The merged files of a stack.
 #[derive(Clone)]
 pub(crate) struct Project {
@@ -42,6 +55,8 @@ pub(crate) struct Project {
     directory: String,
     variables: Variables,
     compose_name: String,
+    /// Whether a command of `compose` has read it.
+    is_for_compose: bool,
     output: Output,
     /// Services of other profiles.
     pub(super) left_out: Vec<String>,
@@ -120,6 +135,7 @@ impl Project {
             directory,
             variables,
             compose_name,
+            is_for_compose: compose.is_some(),
             output: output.clone(),
             left_out,
             profiles: of_services,
@@ -137,7 +153,8 @@ impl Project {
     pub(crate) fn stack(&self) -> CliResult<Stack> {
         let converted = self.converted();
         self.variables.tell(&self.output);
-        let (stack, ignored) = converted?;
+        let (stack, mut ignored) = converted?;
+        ignored.retain(|path| !self.is_applied_by_compose(path));
         let dropped = &stack.dropped_by_docker;
         if !dropped.is_empty() {
             let remedy = match dropped.iter().any(|key| key.ends_with(".tmpfs")) {
@@ -155,6 +172,28 @@ impl Project {
         }
         stack.warnings.iter().for_each(|warning| self.output.warn(warning));
         Ok(stack)
+    }
+
+    /// Whether a path such as `services.web.build` is a key by which `compose` chooses an image.
+    fn is_applied_by_compose(&self, path: &str) -> bool {
+        match path.strip_prefix("services.").and_then(|rest| rest.rsplit_once('.')) {
+            Some((_, "build")) => self.is_for_compose,
+            Some((service, "pull_policy")) => {
+                self.is_for_compose && self.pull_policy(service).is_some()
+            }
+            _ => false,
+        }
+    }
+
+    /// `None` without the key, and for the periodic policies, which are not applied.
+    pub(super) fn pull_policy(&self, service: &str) -> Option<ImagePolicy> {
+        match self.definition(service)["pull_policy"].as_str()? {
+            "always" => Some(ImagePolicy::Always),
+            "missing" | "if_not_present" => Some(ImagePolicy::Missing),
+            "never" => Some(ImagePolicy::Never),
+            "build" => Some(ImagePolicy::Build),
+            _ => None,
+        }
     }
 
     /// The stack to deploy, with the contents of its secrets.
