@@ -1,6 +1,6 @@
 //! `docker build` on nodes. The cache, secrets and bad contexts are tested in `runtime/build`.
 
-use crate::fixture::{SPARE, Scene, cluster};
+use crate::fixture::{SPARE, Scene, cluster, own_swarm, sh, sh_fails};
 use anyhow::ensure;
 use shoal_tests::{Node, Outcome, Page, WEB_IMAGE, patiently, wait_for};
 use std::{
@@ -121,4 +121,36 @@ services:
     for id in shoal(&["images", "-q", "contexts_*"]).lines() {
         shoal(&["rmi", "-f", id]);
     }
+}
+
+#[test]
+fn a_plain_up_ships_a_build_unless_it_was_rolled_back_or_refused() {
+    let cluster = own_swarm(1);
+    let node = cluster.node(0);
+    let in_project = |line: &str| format!("mkdir -p shop; cd shop; {line}");
+    let run = |line: &str| sh(node, &in_project(line));
+    let after_up = |flags: &str| {
+        run(&format!("shoal compose up -d {flags} >&2; shoal compose exec web cat /release"))
+    };
+    run(&format!(
+        "printf 'FROM {WEB_IMAGE}\\nCOPY release /\\n' >Dockerfile; echo 1 >release
+         echo 'services: {{ web: {{ build: ., stop_signal: SIGKILL }} }}' >compose.yaml
+         echo 'services: {{ web: {{ networks: [gone] }} }}
+networks: {{ gone: {{ external: true }} }}' >refused.yaml"
+    ));
+    assert_eq!(after_up(""), "1");
+    run("echo 2 >release");
+    assert_eq!(after_up("--build"), "2");
+    run("shoal stack rollback shop");
+    assert_eq!(after_up(""), "1");
+    run("shoal compose build");
+    assert_eq!(after_up(""), "2");
+
+    let refused = "echo 3 >release; shoal compose -f compose.yaml -f refused.yaml up -d --build";
+    sh_fails(node, &in_project(refused), "could not be found");
+    assert_eq!(after_up(""), "2");
+    run("shoal compose down");
+    assert_eq!(after_up(""), "2");
+    run("echo 'services: { web: { pull_policy: build } }' >compose.override.yaml");
+    assert_eq!(after_up(""), "3");
 }

@@ -45,6 +45,8 @@ pub struct LiveService {
     pub spec: docker::ServiceSpec,
     /// Whether its last update is paused or rolled back. Only another update clears that.
     pub has_failed_update: bool,
+    /// Whether its last update was a rollback, by hand or after a failure.
+    pub is_rolled_back: bool,
     /// Its tasks, including ended ones.
     pub tasks: Vec<LiveTask>,
 }

@@ -138,7 +138,7 @@ pub(crate) fn choose(
 }
 
 /// Lets a service run an image by another name than its file has.
-pub(crate) fn rename(spec: &mut ServiceSpec, image: &str) {
+pub fn rename(spec: &mut ServiceSpec, image: &str) {
     spec.container_mut().image = Some(image.to_owned());
     spec.set_label(IMAGE, image);
 }

@@ -11,7 +11,7 @@
 //! | module | question |
 //! |---|---|
 //! | `routes`, `as_compose`, `jobs` | what does a file for one host mean in a cluster? |
-//! | `images`, `reference` | which image does each service run? |
+//! | `images`, `reference`, `releases` | which image does each service run? |
 //! | `versions`, `networks`, `bridges` | which secrets, configs and networks change? |
 //! | `data` | what does `shoal_bind_mounts` decide about the mounts? |
 //! | `revisions`, `by_hand` | what is recorded or restored, and what was changed since? |
@@ -34,6 +34,7 @@ mod networks;
 mod one_off;
 mod plan;
 pub mod reference;
+mod releases;
 mod request;
 mod revisions;
 mod routes;
@@ -47,9 +48,10 @@ mod versions;
 pub use bridges::{COMPOSE_PROJECT, LocalNetwork, NetworkUser};
 pub use cluster::{Cluster, LiveService, LiveTask, StoredFile};
 pub use error::PlanError;
-pub use images::{Lookup, Pinned, Resolve, pin};
+pub use images::{Lookup, Pinned, Resolve, pin, rename as rename_image};
 pub use one_off::OneOff;
 pub use plan::{Action, Messages, Plan, ServicePlan, Step, plan};
+pub use releases::{BuildVerdict, Releases, order_name};
 pub use request::{Request, Rollback};
 pub use spec::Spec;
 pub use stopping::stopped;

@@ -126,13 +126,19 @@ pub(super) async fn check_architecture(
 
 /// No registry has the image, so other managers get a copy before it is needed.
 pub(super) async fn copy_to_managers(client: &Client, name: &str) {
+    let nodes = copy_quietly(client, name).await;
+    if !nodes.is_empty() {
+        println!("Copied {name} to {}", nodes.join(", "));
+    }
+}
+
+/// The same for an image or name that is no news. Returns the managers that have it now.
+pub(super) async fn copy_quietly(client: &Client, name: &str) -> Vec<String> {
     let result = client.ask::<Value>(&format!("/shoal/image-copies/{}", escape(name))).await;
     let copies = result.unwrap_or_else(|error| json!({ "Warnings": [error.to_string()] }));
     let texts = |field| Vec::from_iter(list(&copies, field).iter().filter_map(Value::as_str));
-    if !texts("/Nodes").is_empty() {
-        println!("Copied {name} to {}", texts("/Nodes").join(", "));
-    }
     for warning in texts("/Warnings") {
         eprintln!("Warning: {name} lacks a copy: {warning}");
     }
+    texts("/Nodes").into_iter().map(str::to_owned).collect()
 }

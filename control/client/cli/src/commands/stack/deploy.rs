@@ -72,6 +72,11 @@ async fn deploy(
     early: Option<TypedStack>,
 ) -> CliResult<()> {
     let Deployment { client, output, .. } = &*deployment;
+    // With `run` or `--no-recreate`, a service gets its new image only from the next `up`.
+    let mut deferred = project.with_build();
+    deferred.retain(|service, _| {
+        args.build && choices.keeps_existing && !args.rollout.dry_run && choices.deploys(service)
+    });
     let images = match early {
         Some(_) => images::Images::new(),
         None => images::provide(client, args, &choices, &mut project, output).await?,
@@ -99,7 +104,7 @@ async fn deploy(
             ResolveImage::Changed => Resolve::Changed,
             ResolveImage::Never => Resolve::Never,
         },
-        made_images: images.into_values().map(|image| image.name).collect(),
+        made_images: images.values().map(|image| image.name.clone()).collect(),
         only: choices.only,
         keeps_existing: choices.keeps_existing,
         recreated: choices.recreated,
@@ -114,6 +119,10 @@ async fn deploy(
         takeover::prepare(deployment, name, &project, &mut request, &cluster).await?;
     }
     let prepared = deployment.prepare(request, cluster).await?;
+    if !deferred.is_empty() {
+        let built = images.iter().filter(|(service, _)| deferred.contains_key(*service));
+        images::order(client, &args.stack, built).await?;
+    }
     deployment.carry_out(&prepared, origin).await
 }
 

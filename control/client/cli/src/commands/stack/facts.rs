@@ -151,6 +151,7 @@ pub(super) fn live_service(service: &Value) -> CliResult<LiveService> {
         spec: typed(&service["Spec"])?,
         has_failed_update: !["", "updating", "completed"]
             .contains(&at(service, "/UpdateStatus/State")),
+        is_rolled_back: at(service, "/UpdateStatus/State").starts_with("rollback_"),
         tasks: Vec::new(),
     })
 }

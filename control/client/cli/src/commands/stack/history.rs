@@ -3,6 +3,7 @@ mod command;
 
 pub(super) use command::run;
 
+use super::facts;
 use crate::{
     client::Client,
     error::{CliError, CliResult},
@@ -27,6 +28,13 @@ pub(super) async fn fetch(
     number: RevisionNumber,
 ) -> CliResult<Revision> {
     get(client, &format!("{}/revisions/{number}/content", path(stack))).await
+}
+
+/// All retained revisions with their specifications, the oldest first.
+pub(super) async fn fetch_all(client: &Client, stack: &str) -> CliResult<Vec<Revision>> {
+    let Some(listed) = list(client, stack).await? else { return Ok(Vec::new()) };
+    let requests = listed.revisions.iter().map(|revision| fetch(client, stack, revision.number));
+    facts::concurrently(requests.collect()).await
 }
 
 pub(super) fn path(stack: &str) -> String {

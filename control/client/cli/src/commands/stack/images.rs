@@ -5,7 +5,7 @@
 
 mod as_compose;
 
-pub(super) use as_compose::{MissingImages, apply_policies};
+pub(super) use as_compose::{MissingImages, apply_policies, order};
 
 use super::{Output, Project, deploy::Choices, facts};
 use crate::{
@@ -22,9 +22,11 @@ use crate::{
 };
 use serde_json::{Value, json};
 use shoal_common::SHORT_ID;
+use shoal_model::{docker::ServiceSpec, stacks::Revision};
 use shoal_stack_plan::{LiveService, Spec as _};
 use shoal_stackfile::{Build, BuildContext};
 use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::OnceCell;
 
 /// The services' images, by their short names.
 pub(super) type Images = BTreeMap<String, Placed>;
@@ -36,6 +38,8 @@ struct Maker<'a> {
     project: &'a Project,
     /// The stack's services in the cluster, by their full names.
     present: BTreeMap<String, LiveService>,
+    /// Only fetched if a tag differs from what runs.
+    revisions: OnceCell<Vec<Revision>>,
     output: &'a Output,
 }
 
@@ -54,7 +58,8 @@ pub(super) async fn provide(
             project.edit(&service, json!({ "build": { "tags": [tag] } }));
         }
     }
-    let maker = Maker { client, args, choices, project, present, output };
+    let maker =
+        Maker { client, args, choices, project, present, revisions: OnceCell::new(), output };
     let mut images = match (&args.send, choices.missing_images) {
         (Some(services), _) => maker.send(services).await?,
         (None, Some(missing)) => maker.as_compose(missing).await?,
@@ -103,7 +108,15 @@ impl Maker<'_> {
 
     /// What the service runs, if it was built or sent.
     fn running(&self, service: &str) -> Option<Placed> {
-        let spec = &self.present.get(&format!("{}_{service}", self.args.stack))?.spec;
+        self.made(service, &self.live(service)?.spec)
+    }
+
+    fn live(&self, service: &str) -> Option<&LiveService> {
+        self.present.get(&format!("{}_{service}", self.args.stack))
+    }
+
+    /// The image of a service's specification, if it was built or sent.
+    fn made(&self, service: &str, spec: &ServiceSpec) -> Option<Placed> {
         let name = spec.image();
         let tag = name.strip_prefix(&format!("{}:", made_repository(&self.args.stack, service)))?;
         let architecture = spec.platforms().and_then(|all| all.first()?.architecture.clone());

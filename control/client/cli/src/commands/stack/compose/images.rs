@@ -39,7 +39,12 @@ pub(super) async fn build(target: Target<'_>, args: ComposeBuild) -> CliResult<(
     let mut flags = target.plain_deployment();
     flags.build = true;
     flags.rollout.quiet |= args.quiet;
-    images::provide(target.client, &flags, &choices, &mut project, &target.output).await.map(drop)
+    let mut built = project.with_build();
+    built.retain(|service, _| choices.deploys(service));
+    let made =
+        images::provide(target.client, &flags, &choices, &mut project, &target.output).await?;
+    let made = made.iter().filter(|(service, _)| built.contains_key(*service));
+    images::order(target.client, &target.name, made).await
 }
 
 pub(super) async fn pull(target: &Target<'_>, args: &ComposePull) -> CliResult<()> {
