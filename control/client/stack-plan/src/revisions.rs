@@ -3,7 +3,7 @@ use crate::{Action, Cluster, Plan, Request, Rollback, ServicePlan, Spec as _, by
 use shoal_labels::RUN_OF;
 use shoal_model::{
     DependencyKind, file_references,
-    stacks::{Condition, MountRecord, Revision, RevisionContent, RevisionService},
+    stacks::{Condition, MountRecord, Outcome, Revision, RevisionContent, RevisionService},
 };
 use shoal_stackfile::{TypedService, TypedStack};
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,6 +129,21 @@ impl Plan {
             mounts: mounts.chain(&self.untouched.mounts).cloned().collect(),
             services,
         }
+    }
+
+    /// Whether an earlier deployment of files has had this result, and so has explained it. Jobs may
+    /// still run again.
+    pub fn is_repetition(&self, request: &Request, cluster: &Cluster) -> bool {
+        let is_from_docker = cluster.revisions.last().is_some_and(|last| {
+            last.outcome == Outcome::Adopted && last.origin.directory.is_empty()
+        });
+        request.rollback.is_none()
+            && !is_from_docker
+            && self.steps.is_empty()
+            && self
+                .services
+                .iter()
+                .all(|service| matches!(service.action, Action::Keep | Action::Repeat))
     }
 
     /// Whether both the cluster and its last revision already have what is wanted. Running a job

@@ -117,9 +117,7 @@ services:
 volumes: { data: }";
     fs::write(&file, text).unwrap();
     let deploy = ["stack", "deploy", "--resolve-image=never", "-c", &file, "s"];
-    for (step, data) in
-        [("Creating service s_db\n", "new"), ("Updating service s_db (id: ", "kept")]
-    {
+    for (step, data) in [("Creating service s_db\n", "new"), ("Stack s is up to date\n", "kept")] {
         let (done, printed, errors) = outcome(&server, &deploy);
         let warning = "Warning: services.a.b.dns_search, services.db.dns: an empty entry";
         assert!(done && errors.contains(warning), "{errors}");
@@ -179,4 +177,23 @@ fn a_named_project_is_stopped_and_removed_whatever_file_is_near() {
     assert_eq!(compose(&["stop"]), "Stopping service other_db\nStopping service other_web\n");
     compose(&["down"]);
     assert_eq!(ok(&server, &["service", "ls", "-q"]), "");
+}
+
+#[test]
+fn a_repeated_deployment_prints_one_line_and_the_summary() {
+    let server = TestServer::start(MemorySwarm::three_nodes()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yml").display().to_string();
+    let deploy = |image: &str| {
+        let services = format!("db: {{ image: a, cpu_shares: 2 }}, web: {{ image: {image} }}");
+        fs::write(&file, format!("services: {{ {services} }}")).unwrap();
+        outcome(&server, &["stack", "deploy", "-d", "--resolve-image=never", "-c", &file, "s"])
+    };
+    assert!(deploy("a").2.contains("Ignoring unsupported options"));
+    let (_, printed, errors) = deploy("a");
+    assert!(printed.starts_with("Stack s is up to date\n\nSERVICE"), "{printed}");
+    assert!(errors.lines().all(|line| line.starts_with("Warning: ")), "{errors}");
+    let (_, printed, errors) = deploy("b");
+    assert!(printed.contains("Updating service s_db (id: "), "{printed}");
+    assert!(errors.contains("s_web: image a:latest -> b:latest"), "{errors}");
 }

@@ -60,6 +60,7 @@ pub(super) async fn of_project(
     let mut deployment = Deployment::open(client, &args.stack, &args.rollout, output).await?;
     deployment.awaits_start = choices.awaits_start;
     deployment.is_for_run = choices.run.is_some();
+    deployment.lists_unchanged = choices.missing_images.is_none();
     let result = Box::pin(deploy(&mut deployment, &args, choices, project, early)).await;
     deployment.close(result).await
 }

@@ -16,7 +16,7 @@ use crate::{
     commands::published,
     error::{CliError, CliResult},
 };
-use shoal_bind_mounts::Consents;
+use shoal_bind_mounts::{Consents, Weight};
 use shoal_model::stacks::{Beginning, History, Origin, Outcome};
 use shoal_policy::Cuts;
 use shoal_stack_plan::{Action, Cluster, FileIds, Plan, Request};
@@ -32,8 +32,10 @@ pub(super) struct Deployment<'a> {
     pub(super) history: History,
     /// Whether a detached rollout still waits until the tasks have started, as `compose up -d` does.
     pub(super) awaits_start: bool,
-    /// Whether it only prepares `compose run`, which prints no summary and no unchanged services.
+    /// Whether it only prepares `compose run`, which prints no summary.
     pub(super) is_for_run: bool,
+    /// Whether unchanged services get the line that scripts for `docker stack deploy` read.
+    pub(super) lists_unchanged: bool,
     /// `None` in a dry run.
     lease: Option<Lease>,
     /// For the summary.
@@ -71,6 +73,7 @@ impl<'a> Deployment<'a> {
             history,
             awaits_start: false,
             is_for_run: false,
+            lists_unchanged: true,
             lease,
             data: Vec::new(),
         })
@@ -116,7 +119,7 @@ impl<'a> Deployment<'a> {
         changes.logins = logins.by_service();
         let verdict = cluster_check::run(self, &cluster, &changes).await?;
         plan.settle(&request, &cluster, &verdict.services);
-        self.explain(&plan);
+        self.explain(&plan, plan.is_repetition(&request, &cluster) && !self.flags.dry_run);
         self.show_cuts(&verdict.cuts);
         Ok(Prepared { request, cluster, plan, logins, files })
     }
@@ -133,9 +136,16 @@ impl<'a> Deployment<'a> {
         }
     }
 
-    fn explain(&self, plan: &Plan) {
-        merged(plan.messages.notes.iter()).iter().for_each(|note| self.output.note(note));
-        binds::explain(self, &plan.data);
+    fn explain(&self, plan: &Plan, is_repetition: bool) {
+        if is_repetition {
+            self.output.forget_explanations();
+            let warnings = plan.data.notes.iter().filter(|note| note.weight == Weight::Warning);
+            warnings.for_each(|note| self.output.warn(&note.text));
+        } else {
+            self.output.print_explanations();
+            merged(plan.messages.notes.iter()).iter().for_each(|note| self.output.note(note));
+            binds::explain(self, &plan.data);
+        }
         plan.messages.changes.iter().for_each(|change| self.output.note(change));
         let unsent = plan
             .services
@@ -171,6 +181,15 @@ impl<'a> Deployment<'a> {
             lease.begin(&beginning).await?;
         }
         self.history = lease.history().clone();
+        if plan.is_repetition(request, cluster)
+            && plan.services.iter().all(|service| service.action == Action::Keep)
+        {
+            self.lists_unchanged = false;
+            self.output.step(match request.only {
+                Some(_) => format!("These services of {} are up to date", self.stack),
+                None => format!("Stack {} is up to date", self.stack),
+            });
+        }
         self.execute(prepared).await
     }
 

@@ -72,7 +72,12 @@ pub(super) async fn provide(
         Vec::from_iter(images.values().map(|image| &image.name).filter(|_| !args.rollout.dry_run));
     copied.dedup();
     for name in copied {
-        send::copy_to_managers(client, name).await;
+        // A manager may have joined since the service got this image.
+        if maker.present.values().any(|live| live.spec.image() == name) {
+            send::copy_quietly(client, name).await;
+        } else {
+            send::copy_to_managers(client, name).await;
+        }
     }
     // A worker often runs the image that another service builds.
     let made = Vec::from_iter(
@@ -150,8 +155,9 @@ impl Maker<'_> {
         let shown = if self.args.rollout.quiet { Shown::Nowhere } else { Shown::Output };
         for ((build, secrets), service) in &builds {
             for key in &build.ignored {
-                self.output
-                    .note(format!("Ignoring unsupported option: services.{service}.build.{key}"));
+                self.output.explain(format!(
+                    "Ignoring unsupported option: services.{service}.build.{key}"
+                ));
             }
             if self.args.rollout.dry_run {
                 images.insert(service.clone(), self.pretend("build", service));

@@ -34,6 +34,8 @@ struct State {
     mode: Mode,
     board: Board,
     warnings: Warnings,
+    /// Those that are not printed yet.
+    explanations: Vec<String>,
     log: ProgressLog,
 }
 
@@ -51,6 +53,7 @@ impl Output {
             mode,
             board: Board::default(),
             warnings: Warnings::default(),
+            explanations: Vec::new(),
             log: ProgressLog::default(),
         })))
     }
@@ -82,6 +85,21 @@ impl Output {
     /// Prints an explanation to standard error at once.
     pub(crate) fn note(&self, text: impl Display) {
         eprintln!("{text}");
+    }
+
+    /// Keeps a note on how the files are read. A deployment that changes nothing does not repeat it.
+    pub(crate) fn explain(&self, text: impl Display) {
+        self.0.lock().explanations.push(text.to_string());
+    }
+
+    /// Prints the notes of [`Output::explain`], which otherwise come before the warnings.
+    pub(crate) fn print_explanations(&self) {
+        self.0.lock().print_explanations();
+    }
+
+    /// Drops them.
+    pub(crate) fn forget_explanations(&self) {
+        self.0.lock().explanations.clear();
     }
 
     /// Reports the state of a service that is not ready. Call it at every poll.
@@ -164,8 +182,13 @@ impl State {
         }
     }
 
+    fn print_explanations(&mut self) {
+        take(&mut self.explanations).iter().for_each(|line| eprintln!("{line}"));
+    }
+
     fn finish(&mut self) {
         footer::show(Vec::new());
+        self.print_explanations();
         for line in take(&mut self.warnings).lines() {
             eprintln!("Warning: {line}");
         }

@@ -127,8 +127,10 @@ impl Project {
         profiles.extend(named.filter_map(|name| of_services.get(name)).flatten().cloned());
         let left_out = shoal_stackfile::select(&mut file, &profiles)?;
         if !left_out.is_empty() && compose.is_none() {
-            output
-                .note(format!("Leaving out services that need --profile: {}", left_out.join(", ")));
+            output.explain(format!(
+                "Leaving out services that need --profile: {}",
+                left_out.join(", ")
+            ));
         }
         Ok(Project {
             file,
@@ -161,14 +163,15 @@ impl Project {
                 true => " Both clients read an entry of `volumes` with `type: tmpfs`.",
                 false => "",
             };
-            self.output.note(format!(
+            self.output.explain(format!(
                 "`docker stack deploy` would ignore these options, and so replace their services' \
                  tasks: {}.{remedy}",
                 listed(dropped, &stack)
             ));
         }
         if !ignored.is_empty() {
-            self.output.note(format!("Ignoring unsupported options: {}", listed(&ignored, &stack)));
+            self.output
+                .explain(format!("Ignoring unsupported options: {}", listed(&ignored, &stack)));
         }
         stack.warnings.iter().for_each(|warning| self.output.warn(warning));
         Ok(stack)

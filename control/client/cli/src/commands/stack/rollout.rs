@@ -144,7 +144,7 @@ impl Rollout<'_> {
                 // Scripts for Docker's client take each service's name and ID from this line.
                 let id = &cluster.services[name].id;
                 let line = format!("Updating service {name} (id: {id}): it is up to date");
-                if !self.deployment.is_for_run {
+                if self.deployment.lists_unchanged {
                     output.service_step(name, line);
                 }
                 if self.view.is_none() {

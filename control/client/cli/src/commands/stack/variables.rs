@@ -75,7 +75,7 @@ impl Variables {
     pub(super) fn tell(&self, output: &Output) {
         let taken = Vec::from_iter(self.taken.take()).join(", ");
         if let Some(path) = self.found.as_ref().filter(|_| !taken.is_empty()) {
-            output.note(format!("Taking variables from {}: {taken}", path.display()));
+            output.explain(format!("Taking variables from {}: {taken}", path.display()));
         }
     }
 }

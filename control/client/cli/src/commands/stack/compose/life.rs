@@ -90,6 +90,7 @@ async fn bring_up(target: &Target<'_>, named: &[String], restarts: bool) -> CliR
     let output = target.output.clone();
     let mut deployment = Deployment::open(target.client, &target.name, &flags, output).await?;
     deployment.awaits_start = true;
+    deployment.lists_unchanged = false;
     let result = async {
         let cluster = facts::objects(&deployment).await?;
         let mut order = target.order(&[], &cluster.services)?;

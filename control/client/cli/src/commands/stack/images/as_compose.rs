@@ -88,7 +88,7 @@ impl Maker<'_> {
         }
         // The next command may talk to another manager.
         for service in unbuilt.iter().filter(|_| !self.args.rollout.dry_run) {
-            send::copy_to_managers(self.client, &self.project.local_image(service)).await;
+            send::copy_quietly(self.client, &self.project.local_image(service)).await;
         }
         Ok(images)
     }
@@ -129,7 +129,7 @@ impl Maker<'_> {
         };
         let Some(kept) = self.former(&releases).await? else { return Ok(Existing::Unwanted) };
         if self.choices.deploys(service) {
-            self.output.note(format!(
+            self.output.explain(format!(
                 "{stack}_{service} keeps the image {}, because the last build, {name}, {reason}. \
                  --build deploys your source",
                 kept.name
