@@ -16,6 +16,7 @@ mod reading;
 mod rollback;
 mod rollout;
 mod routes;
+mod slots;
 mod standing;
 mod steps;
 mod submission;

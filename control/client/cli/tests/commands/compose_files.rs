@@ -117,7 +117,9 @@ services:
 volumes: { data: }";
     fs::write(&file, text).unwrap();
     let deploy = ["stack", "deploy", "--resolve-image=never", "-c", &file, "s"];
-    for (step, data) in [("Creating service s_db\n", "new"), ("Stack s is up to date\n", "kept")] {
+    for (step, data) in
+        [("Creating service s_db\n", "new"), ("Stack s is up to date\n", "existing")]
+    {
         let (done, printed, errors) = outcome(&server, &deploy);
         let warning = "Warning: services.a.b.dns_search, services.db.dns: an empty entry";
         assert!(done && errors.contains(warning), "{errors}");

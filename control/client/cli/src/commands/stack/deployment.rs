@@ -7,7 +7,7 @@ use super::{
     bridges, cluster_check, facts, history,
     lease::Lease,
     output::{DataRow, merged},
-    rollout, steps,
+    rollout, slots, steps,
     submission::Logins,
 };
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
     client::Client,
     commands::published,
     error::{CliError, CliResult},
+    text::natural,
 };
 use shoal_bind_mounts::{Consents, Weight};
 use shoal_model::stacks::{Beginning, History, Origin, Outcome};
@@ -162,6 +163,8 @@ impl<'a> Deployment<'a> {
     pub(super) async fn carry_out(&mut self, prepared: &Prepared, origin: Origin) -> CliResult<()> {
         let Prepared { request, cluster, plan, .. } = prepared;
         self.data = binds::rows(&plan.data, &cluster.survey);
+        self.data.extend(slots::further_rows(&self.client, self.stack, plan).await?);
+        self.data.sort_by(|one, other| natural(&one.name, &other.name));
         let Some(lease) = &mut self.lease else {
             plan.lines(cluster, &self.history).iter().for_each(|line| self.output.step(line));
             return Ok(());

@@ -4,13 +4,14 @@
 //! prints, and a line of progress every few seconds.
 
 mod board;
+mod data;
 mod notes;
 mod progress_log;
 mod summary;
 mod warnings;
 
+pub(crate) use data::DataRow;
 pub(crate) use notes::merged;
-pub(crate) use summary::DataRow;
 
 use crate::{client::Client, output::footer, terminal};
 use board::{Board, Window};
@@ -140,9 +141,12 @@ impl Output {
     pub(crate) async fn summary(&self, client: &Client, stack: &str, data: &[DataRow]) {
         let deployed = summary::Deployed::fetch(client, stack).await;
         let mut state = self.0.lock();
-        let mut data = data.to_vec();
+        let mut users = Vec::new();
         let services = match deployed {
-            Ok(deployed) => deployed.table(&state.board, &mut data),
+            Ok(deployed) => {
+                users = deployed.data_users();
+                deployed.table(&state.board)
+            }
             // The deployment itself has succeeded.
             Err(error) => {
                 state.warnings.add(&format!("cannot list the services of {stack}: {error}"));
@@ -150,7 +154,7 @@ impl Output {
             }
         };
         state.finish();
-        for table in [services, summary::data_table(&data)] {
+        for table in [services, data::table(data, &users)] {
             if !table.is_empty() {
                 print!("\n{table}");
             }
@@ -161,7 +165,7 @@ impl Output {
     pub(crate) fn data_summary(&self, data: &[DataRow]) {
         self.finish();
         if !data.is_empty() {
-            print!("\n{}", summary::data_table(data));
+            print!("\n{}", data::table(data, &[]));
         }
     }
 

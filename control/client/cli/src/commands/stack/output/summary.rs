@@ -1,34 +1,27 @@
 //! The tables at the end of a deployment: where each service runs, and what data it has.
 
-use super::board::Board;
+use super::{
+    board::Board,
+    data::{DataUser, UsedData},
+};
 use crate::{
     client::Client,
     commands::{
         published,
-        stack::{label, labelled},
+        stack::{label, labelled, slots},
     },
     error::CliResult,
     table::Table,
-    text::{at, list, sort_by_name},
+    text::{at, list, number, sort_by_name},
 };
 use serde_json::Value;
 use shoal_labels::{HTTP_HOST, TRAEFIK_ENABLE, parse_traefik_flag};
+use shoal_model::{docker::Mount, gojson};
 use shoal_routes::{Reach, ServiceLabels};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Names in one cell. The rest are counted.
 const MAX_NAMES: usize = 3;
-
-/// A volume or path that the stack mounts.
-#[derive(Clone)]
-pub(crate) struct DataRow {
-    pub(crate) name: String,
-    /// The services that mount it.
-    pub(crate) services: Vec<String>,
-    /// The host names of the nodes that have it, if they are known.
-    pub(crate) nodes: Vec<String>,
-    pub(crate) is_new: bool,
-}
 
 /// A stack as the API lists it.
 pub(super) struct Deployed {
@@ -46,22 +39,47 @@ impl Deployed {
         Ok(Deployed { services, tasks, nodes: client.get("/nodes").await? })
     }
 
-    /// Data that no node has reported yet gets the nodes of its services.
-    pub(super) fn table(&self, board: &Board, data: &mut [DataRow]) -> String {
-        let hosts =
-            self.nodes.iter().map(|node| (at(node, "/ID"), at(node, "/Description/Hostname")));
-        let hosts = BTreeMap::from_iter(hosts);
+    /// The host names by the nodes' ids.
+    fn hosts(&self) -> BTreeMap<&str, &str> {
+        self.nodes.iter().map(|node| (at(node, "/ID"), at(node, "/Description/Hostname"))).collect()
+    }
+
+    fn tasks_by_service(&self) -> BTreeMap<&str, Vec<&Value>> {
         let mut tasks: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
         for task in &self.tasks {
             tasks.entry(at(task, "/ServiceID")).or_default().push(task);
         }
+        tasks
+    }
+
+    pub(super) fn data_users(&self) -> Vec<DataUser> {
+        let hosts = self.hosts();
+        let mut tasks = self.tasks_by_service();
+        let mut users = Vec::new();
+        for service in &self.services {
+            let name = at(service, "/Spec/Name");
+            for task in current(tasks.remove(at(service, "/ID")).unwrap_or_default()) {
+                let Some(node) = hosts.get(at(task, "/NodeID")) else { continue };
+                let slot = number(task, "/Slot").unsigned_abs();
+                let mounts = list(task, "/Spec/ContainerSpec/Mounts").iter();
+                users.push(DataUser {
+                    service: name.to_owned(),
+                    node: (*node).to_owned(),
+                    mounts: mounts.filter_map(|mount| used_data(name, mount, slot)).collect(),
+                });
+            }
+        }
+        users
+    }
+
+    pub(super) fn table(&self, board: &Board) -> String {
+        let hosts = self.hosts();
+        let mut tasks = self.tasks_by_service();
         let mut table = Table::new(&["SERVICE", "STATE", "NODE", "ADDRESS"]);
-        let mut places = BTreeMap::new();
         for service in &self.services {
             let name = at(service, "/Spec/Name");
             let tasks = current(tasks.remove(at(service, "/ID")).unwrap_or_default());
             let nodes = tasks.iter().filter_map(|task| hosts.get(at(task, "/NodeID")).copied());
-            places.insert(name, Vec::from_iter(nodes.clone().map(str::to_owned)));
             let running = tasks.iter().filter(|task| at(task, "/Status/State") == "running");
             let state = match board.result(name).and_then(|text| text.rsplit(": ").next()) {
                 Some(result) => result.to_owned(),
@@ -69,12 +87,17 @@ impl Deployed {
             };
             table.row(vec![name.to_owned(), state, cell(nodes), addresses(service, &tasks)]);
         }
-        for row in data.iter_mut().filter(|row| row.nodes.is_empty()) {
-            let nodes = row.services.iter().filter_map(|service| places.get(service.as_str()));
-            row.nodes = nodes.flatten().cloned().collect();
-        }
         table.render()
     }
+}
+
+fn used_data(service: &str, mount: &Value, slot: u64) -> Option<UsedData> {
+    let driver = at(mount, "/VolumeOptions/DriverConfig/Name");
+    let file_system = at(mount, "/VolumeOptions/DriverConfig/Options/type");
+    let is_remote =
+        !["", "local"].contains(&driver) || ["nfs", "nfs4", "cifs", "smb3"].contains(&file_system);
+    let mount: Mount = gojson::from_value(mount).ok()?;
+    Some(UsedData { name: slots::data_of(service, &mount, slot)?.into(), is_remote })
 }
 
 /// The tasks that should run, or else the last task if it has completed.
@@ -117,25 +140,6 @@ fn routed_hosts(service: &Value) -> BTreeSet<String> {
     }
     let service = ServiceLabels { name: at(service, "/Spec/Name"), labels, ..Default::default() };
     Reach::of(&service).hosts
-}
-
-/// Empty if the stack has no data. New data comes last, where it is seen first.
-pub(super) fn data_table(data: &[DataRow]) -> String {
-    if data.is_empty() {
-        return String::new();
-    }
-    let mut rows = Vec::from_iter(data);
-    rows.sort_by_key(|row| row.is_new);
-    let mut table = Table::new(&["DATA", "STATE", "NODE", "USED BY"]);
-    for row in rows {
-        table.row(vec![
-            row.name.clone(),
-            if row.is_new { "new" } else { "kept" }.to_owned(),
-            cell(row.nodes.iter().map(String::as_str)),
-            cell(row.services.iter().map(String::as_str)),
-        ]);
-    }
-    table.render()
 }
 
 pub(super) fn cell<'a>(names: impl Iterator<Item = &'a str>) -> String {
