@@ -31,6 +31,9 @@ pub struct RouteTable {
     /// What exclusive hosts would forbid, once for each origin and owner.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub taken_hosts: Vec<TakenHost>,
+    /// The hosts that a service names, and of which an older one gets all requests.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost_hosts: Vec<LostHost>,
 }
 
 impl RouteTable {
@@ -59,6 +62,18 @@ pub struct TakenHost {
     pub owner: String,
     /// The label, with its value, by which the owner would share it.
     pub label: String,
+}
+
+/// A route that gets no requests for one of its hosts.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LostHost {
+    /// The service or container with that route.
+    pub origin: String,
+    /// The host.
+    pub host: String,
+    /// The service or container that gets them.
+    pub holder: String,
 }
 
 /// A router for HTTP. A router of the labels may become several, which differ in entry points and TLS.

@@ -7,7 +7,7 @@ mod weighted;
 
 use super::{
     certificates,
-    claims::{Claimant, Claims},
+    claims::{Claimant, Claims, whole_host},
     definitions::{Definitions, Steps},
     headers,
     own::OwnLabels,
@@ -341,6 +341,9 @@ impl<'a> Builder<'a> {
             if wish.closed.is_none() {
                 let cause = format!("{} is older, and also claims {requests}", older.origin);
                 self.note(origin, format!("{}: {cause}; it keeps that", wish.prefix));
+                if let Some(host) = whole_host(requests) {
+                    self.note_lost(origin, host, older.origin);
+                }
             }
             // Among equal priorities the older one comes first anyway.
             excluded.extend((wish.priority > older.priority).then_some(requests.as_str()));

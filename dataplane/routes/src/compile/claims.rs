@@ -48,6 +48,12 @@ impl<'a> Claims<'a> {
     }
 }
 
+/// The host of an alternative that has no other term.
+pub(super) fn whole_host(alternative: &str) -> Option<&str> {
+    let call = alternative.strip_prefix("Host(`").or_else(|| alternative.strip_prefix("HostSNI(`"));
+    call?.strip_suffix("`)").filter(|host| !host.contains('`'))
+}
+
 /// The rule as alternatives, each of terms that must all hold.
 fn alternatives(tree: &Tree<Call>) -> Option<Vec<Vec<String>>> {
     let all = match tree {

@@ -72,3 +72,18 @@ fn an_older_service_cannot_add_the_host_of_a_younger_one() {
     assert!(refusal(consent, "a.test").ends_with("old the label shoal.http.share-with=young"));
     assert_eq!(refusal(consent, "a.test\nshoal.http.share-with=young"), "");
 }
+
+#[test]
+fn a_host_is_lost_only_if_an_older_service_gets_all_its_requests() {
+    let lost = |settings: &Settings, of_staging: &str| {
+        let all = services(&format!(
+            "[shop]\n{STACK}=one\nshoal.http.host=a.test\n[staging]\n{STACK}=two\n{of_staging}"
+        ));
+        let lost = compile(settings, &all, &[]).lost_hosts.into_iter();
+        Vec::from_iter(lost.map(|lost| format!("{} {} {}", lost.origin, lost.host, lost.holder)))
+    };
+    for settings in [settings(), exclusive()] {
+        assert_eq!(lost(&settings, "shoal.http.host=a.test,b.test"), ["staging a.test shop"]);
+    }
+    assert!(lost(&settings(), "shoal.http.host=a.test\nshoal.http.path=/beta").is_empty());
+}

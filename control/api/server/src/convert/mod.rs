@@ -3,6 +3,7 @@ pub(crate) mod canonical;
 pub(crate) mod containers;
 pub(crate) mod dependencies;
 pub(crate) mod disk_usage;
+pub(crate) mod host_conflicts;
 pub(crate) mod network_status;
 pub(crate) mod networks;
 pub(crate) mod node_networks;

@@ -1,7 +1,7 @@
 //! Tells whether the cluster would accept a deployment, by making its changes in a copy of the state.
 mod images;
 
-use super::{cuts, methods::post, networks, ok, protection, services};
+use super::{cuts, http, methods::post, networks, ok, protection, services};
 use crate::{
     cluster::Cluster,
     context::ApiContext,
@@ -122,6 +122,12 @@ impl Rehearsal {
             self.attempt(&what, |it| it.service(spec, auth));
         }
         self.verdict()?;
+        for conflict in http::conflicts(&self.ctx, &self.limits, &self.copy) {
+            if let Some(draft) = self.drafts.iter_mut().find(|draft| draft.name == conflict.service)
+            {
+                draft.preview.messages.push(conflict.message);
+            }
+        }
         let prepare = |before| cuts::prepare(&self.ctx, &self.limits, before, &self.copy);
         let prediction = self.before.as_ref().and_then(prepare);
         Ok(Rehearsed { drafts: self.drafts, prediction })

@@ -1,7 +1,7 @@
 //! Keeps a router from the hosts of other stacks, or notes that it takes them.
 use super::{Builder, NO_POOL, containers::Reserved, printable};
 use crate::{
-    TakenHost,
+    LostHost, TakenHost,
     compile::{
         owners::{Owner, written},
         routers::Wish,
@@ -10,7 +10,7 @@ use crate::{
     rule::{Host, Protocol, Rule, parent},
 };
 
-/// Entries of [`crate::RouteTable::taken_hosts`]. Further ones are not noted.
+/// Entries of [`crate::RouteTable::taken_hosts`], and of `lost_hosts`. Further ones are not noted.
 const MAX_TAKEN: usize = 50;
 
 impl<'a> Builder<'a> {
@@ -47,6 +47,7 @@ impl<'a> Builder<'a> {
             let (name, label) = (owner.service.name, owner.label_for(party));
             let cause = format!("{name} has {host}, and lacks the label {label}");
             self.note(origin, format!("{}: {cause}; this is left out", wish.prefix));
+            self.note_lost(origin, host, name);
         }
         let is_foreign = |host: &str| self.owners.against(party, host).is_some();
         hosts.retain(|host| !is_foreign(host));
@@ -85,6 +86,18 @@ impl<'a> Builder<'a> {
             }
         }
         all
+    }
+
+    pub(super) fn note_lost(&mut self, origin: &str, host: &str, holder: &str) {
+        let lost = LostHost {
+            origin: origin.to_owned(),
+            host: printable(host),
+            holder: holder.to_owned(),
+        };
+        let all = &mut self.table.lost_hosts;
+        if all.len() < MAX_TAKEN && !all.contains(&lost) {
+            all.push(lost);
+        }
     }
 
     fn note_taken(&mut self, origin: &str, party: &str, host: &str, owner: Owner<'a>) {

@@ -144,6 +144,7 @@ impl Output {
         let mut users = Vec::new();
         let services = match deployed {
             Ok(deployed) => {
+                deployed.warnings().for_each(|warning| state.warnings.add(warning));
                 users = deployed.data_users();
                 deployed.table(&state.board)
             }

@@ -10,10 +10,11 @@ use crate::{
         published,
         stack::{label, labelled, slots},
     },
-    error::CliResult,
+    error::{CliError, CliResult},
     table::Table,
     text::{at, list, number, sort_by_name},
 };
+use serde::Deserialize;
 use serde_json::Value;
 use shoal_labels::{HTTP_HOST, TRAEFIK_ENABLE, parse_traefik_flag};
 use shoal_model::{docker::Mount, gojson};
@@ -28,6 +29,26 @@ pub(super) struct Deployed {
     services: Vec<Value>,
     tasks: Vec<Value>,
     nodes: Vec<Value>,
+    conflicts: Vec<HostConflict>,
+}
+
+/// A host of a service that another service also asks for.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct HostConflict {
+    service: String,
+    host: String,
+    /// Whether the other gets all its requests.
+    is_lost: bool,
+    message: String,
+}
+
+/// An earlier version ignores the question, and lists the routes.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct HostConflicts {
+    #[serde(default)]
+    conflicts: Vec<HostConflict>,
 }
 
 impl Deployed {
@@ -36,7 +57,33 @@ impl Deployed {
         let mut services: Vec<Value> = client.get(&format!("/services?{filter}")).await?;
         sort_by_name(&mut services, "/Spec/Name");
         let tasks = client.get(&format!("/tasks?{filter}")).await?;
-        Ok(Deployed { services, tasks, nodes: client.get("/nodes").await? })
+        let mut conflicts = Vec::new();
+        if services.iter().any(|service| !routed_hosts(service).is_empty()) {
+            conflicts = match client.get::<HostConflicts>("/shoal/http/routes?conflicts=1").await {
+                // Docker's daemon and socket proxies lack the route.
+                Err(CliError::Daemon { status: 403 | 404 | 501, .. }) => Vec::new(),
+                response => response?.conflicts,
+            };
+            conflicts.retain(|conflict| {
+                services.iter().any(|service| at(service, "/Spec/Name") == conflict.service)
+            });
+        }
+        Ok(Deployed { services, tasks, nodes: client.get("/nodes").await?, conflicts })
+    }
+
+    pub(super) fn warnings(&self) -> impl Iterator<Item = &str> {
+        self.conflicts.iter().map(|conflict| conflict.message.as_str())
+    }
+
+    /// The hosts of a service's routes, without those that another service gets.
+    fn served_hosts(&self, service: &Value) -> BTreeSet<String> {
+        let mut hosts = routed_hosts(service);
+        for conflict in &self.conflicts {
+            if conflict.is_lost && conflict.service == at(service, "/Spec/Name") {
+                hosts.remove(&conflict.host);
+            }
+        }
+        hosts
     }
 
     /// The host names by the nodes' ids.
@@ -85,7 +132,12 @@ impl Deployed {
                 Some(result) => result.to_owned(),
                 None => format!("{} running", running.count()),
             };
-            table.row(vec![name.to_owned(), state, cell(nodes), addresses(service, &tasks)]);
+            table.row(vec![
+                name.to_owned(),
+                state,
+                cell(nodes),
+                addresses(service, self.served_hosts(service), &tasks),
+            ]);
         }
         table.render()
     }
@@ -111,9 +163,9 @@ fn current(mut tasks: Vec<&Value>) -> Vec<&Value> {
 }
 
 /// The addresses for clients outside the cluster, or else the addresses for other services.
-fn addresses(service: &Value, tasks: &[&Value]) -> String {
+fn addresses(service: &Value, hosts: BTreeSet<String>, tasks: &[&Value]) -> String {
     let mut public = vec![published::of_service(service)];
-    public.extend(routed_hosts(service));
+    public.extend(hosts);
     public.extend(tasks.iter().map(|task| published::of_task(task)));
     public.retain(|address| !address.is_empty());
     if !public.is_empty() {
