@@ -116,8 +116,7 @@ pub fn plan(
     crate::takeover::check_unfinished(request, cluster)?;
     let mut stack = request.stack.clone();
     let mut plan = Plan::default();
-    // A revision already has these decisions.
-    if request.rollback.is_none() {
+    if request.is_of_files() {
         routes::take(&mut stack, cluster, &mut plan.messages);
         as_compose::apply(&mut stack, cluster, &mut plan.messages)?;
     }
@@ -243,7 +242,7 @@ impl Plan {
         let image_id = request.rollback.as_ref().and_then(|target| target.image_ids.get(&key));
         if let Some(present) = present.filter(|_| request.keeps(&key)) {
             spec = stopping::resumed(present)?;
-        } else if request.rollback.is_none() {
+        } else if request.is_of_files() {
             images::choose(request, cluster, &mut spec, &mut self.messages);
         } else if let Some((id, present)) = image_id.zip(present)
             && present.image() == made_name(&request.stack.name, &key, id)

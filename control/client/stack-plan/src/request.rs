@@ -31,6 +31,8 @@ pub struct Request {
     pub command: String,
     /// Set if `stack` comes from a revision.
     pub rollback: Option<Rollback>,
+    /// Whether `stack` comes from a bundle, which has Swarm's meaning and its final images.
+    pub is_bundle: bool,
     /// The keys of the services to deploy, if not all. The others still count for placement and data.
     pub only: Option<BTreeSet<String>>,
     /// Whether existing services keep their settings, and are only started.
@@ -46,6 +48,11 @@ pub struct Request {
 impl Request {
     pub(crate) fn deploys(&self, key: &str) -> bool {
         self.only.as_ref().is_none_or(|only| only.contains(key))
+    }
+
+    /// Whether `stack` comes straight from files. A revision and a bundle are deployed as they are.
+    pub(crate) fn is_of_files(&self) -> bool {
+        self.rollback.is_none() && !self.is_bundle
     }
 
     pub(crate) fn run_of(&self, key: &str) -> Option<&OneOff> {

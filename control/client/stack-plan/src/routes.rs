@@ -9,7 +9,7 @@ impl Request {
         let lacking = self.stack.services.iter().filter(|(key, service)| {
             let mut spec = service.spec.clone();
             let name = format!("{key}_{}", self.stack.name);
-            self.rollback.is_none()
+            self.is_of_files()
                 && declared_ports(service).is_empty()
                 && routes::copy(&mut spec)
                 && routes::defaults(&spec, &name, &BTreeSet::new())

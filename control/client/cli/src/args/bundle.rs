@@ -1,5 +1,6 @@
 //! `bundle` and `deploy`.
 
+use super::DataConsents;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -40,4 +41,10 @@ pub struct Deploy {
     /// Send registry authentication details to Swarm agents
     #[arg(long)]
     pub with_registry_auth: bool,
+    /// Remove the stack's services that the bundle does not have
+    #[arg(long)]
+    pub prune: bool,
+    /// What may happen to the data.
+    #[command(flatten)]
+    pub data: DataConsents,
 }

@@ -6,7 +6,7 @@ mod cluster_check;
 pub(super) mod compose;
 mod deploy;
 mod deployment;
-pub(super) mod facts;
+mod facts;
 mod history;
 mod images;
 mod lease;
@@ -23,10 +23,9 @@ mod submission;
 mod takeover;
 mod variables;
 
-pub(super) use lease::Lease;
+pub(super) use deploy::of_bundle as deploy_bundle;
 pub(super) use output::Output;
 pub(super) use reading::{Project, secret_content};
-pub(super) use submission::{Logins, Submission};
 
 use super::{each, query, service, service_logs::LineFormat, task};
 use crate::{
@@ -38,6 +37,7 @@ use crate::{
     table::Table,
     text::{at, natural},
 };
+use lease::Lease;
 use serde_json::{Value, json};
 use shoal_model::stacks::Outcome;
 use shoal_stackfile::NAMESPACE;

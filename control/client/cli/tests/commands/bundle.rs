@@ -59,7 +59,7 @@ fn a_stack_is_deployed_from_a_bundle_with_the_image_that_was_meant() {
     ok(&first, &["deploy", &path("shop.dab"), &secret]);
     assert_eq!(image_of(&first), pinned);
     ok(&first, &["service", "update", "-d", "--force", "shop_web"]);
-    assert!(ok(&first, &["deploy", &path("shop.dab")]).contains("Updating service shop_web"));
+    assert!(ok(&first, &["deploy", &path("shop.dab")]).contains("Stack shop is up to date"));
     let forced = ["service", "inspect", "-f", "{{.Spec.TaskTemplate.ForceUpdate}}", "shop_web"];
     assert_eq!(ok(&first, &forced), "1\n", "another number would replace all tasks");
 

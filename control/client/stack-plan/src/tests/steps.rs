@@ -389,3 +389,15 @@ fn a_bridge_with_containers_stops_the_plan() {
         assert!(error.contains(remedy), "{error}");
     }
 }
+
+#[test]
+fn a_bundle_is_deployed_with_its_own_digest_and_variables() {
+    let mut bundle = Request { is_bundle: true, ..request(WEB) };
+    let service = bundle.stack.services.get_mut("web").unwrap();
+    service.intent = shoal_stackfile::Intent::default();
+    service.spec.container_mut().image = Some("web:1@sha256:new".into());
+    let wanted = service.spec.clone();
+    let plan = settled(&bundle, &running(WEB), &[("web", changes(&["Image"]))]);
+    assert_eq!(plan.services[0].spec.image(), wanted.image());
+    assert_eq!(plan.services[0].spec.variables(), ["A=1"]);
+}

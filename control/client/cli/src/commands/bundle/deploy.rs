@@ -1,28 +1,29 @@
-//! `deploy`: checks a bundle, and creates or updates its stack.
+//! `deploy`: checks a bundle, and gives its stack to the planner.
 
 use super::file;
 use crate::{
-    args::Deploy,
+    args::{Deploy, StackRollout},
     client::Client,
-    commands::{
-        archive, published,
-        stack::{Lease, Logins, Output, Submission, facts},
-        upload,
-    },
+    commands::{archive, stack::deploy_bundle, upload},
     credentials::Credentials,
     error::{CliError, CliResult},
+    paths,
     text::{at, escape},
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
-use shoal_model::stacks::Outcome;
-use shoal_stack_plan::{FileIds, Spec as _};
+use shoal_model::DependencyKind;
+use shoal_stack_plan::{Spec as _, StoredFile};
 use shoal_stackfile::TypedStack;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     path::PathBuf,
+    time::Duration,
 };
+
+/// How long the tasks of pruned services may take to stop, as in `stack deploy`.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) async fn run(client: &Client, deploy: Deploy) -> CliResult<()> {
     let name = match &deploy.stack {
@@ -38,46 +39,21 @@ pub(crate) async fn run(client: &Client, deploy: Deploy) -> CliResult<()> {
     }
     let stack = bundle.into_stack().map_err(CliError::usage)?.typed(&name)?;
     verify(client, &stack, &images).await?;
-    published::check_daemon_for_stack(client, &stack).await?;
-    let output = Output::new(true);
-    let lease = Lease::acquire(client, &name, &output).await?;
-    let result = apply(lease.client(), &stack, deploy, &output).await;
-    result.and(lease.finish(Outcome::Detached).await)
-}
-
-async fn apply(
-    client: &Client,
-    stack: &TypedStack,
-    deploy: Deploy,
-    output: &Output,
-) -> CliResult<()> {
-    let logins = &Logins::read(client, stack, deploy.with_registry_auth)?;
-    configs(client, stack).await?;
-    secrets(client, stack, &deploy.secrets.into_iter().collect()).await?;
-    let networks = facts::networks(client).await?;
-    for request in stack.networks.values() {
-        if !networks.contains_key(&request.name) {
-            println!("Creating network {}", request.name);
-            client.post("/networks/create", request).await?;
-        }
-    }
-    let ids = FileIds::of(&facts::files(client).await?);
-    let mut pending =
-        BTreeSet::from_iter(stack.services.values().map(|service| service.spec.name()));
-    for service in stack.services.values() {
-        let mut spec = service.spec.clone();
-        ids.fill(&mut spec)?;
-        let present = facts::service(client, spec.name()).await?;
-        if let Some(present) = &present {
-            // Another number would replace all tasks.
-            spec.set_force_update(present.spec.force_update());
-        }
-        Submission { spec: &spec, present: present.as_ref(), pending: &pending, logins }
-            .send(client, output)
-            .await?;
-        pending.remove(service.spec.name());
-    }
-    Ok(())
+    let path = paths::absolute(&deploy.file.to_string_lossy())
+        .map_err(|error| CliError::io(format!("find {}", deploy.file.display()), error))?;
+    let flags = StackRollout {
+        dry_run: false,
+        timeout: TIMEOUT.as_secs().cast_signed() * 1_000_000_000,
+        detach: true,
+        prune: deploy.prune,
+        quiet: false,
+        with_registry_auth: deploy.with_registry_auth,
+        data: deploy.data,
+    };
+    let contents = BTreeMap::from_iter(deploy.secrets);
+    let secrets =
+        |stack: &mut TypedStack, stored: &[StoredFile]| fill_secrets(stack, stored, &contents);
+    deploy_bundle(client, stack, path, &flags, secrets).await
 }
 
 /// Checks that every image is the one that the bundle means, before anything is changed.
@@ -107,40 +83,21 @@ async fn verify(
     Ok(())
 }
 
-/// Creates the configs that are missing.
-async fn configs(client: &Client, stack: &TypedStack) -> CliResult<()> {
-    let present: Vec<Value> = client.get("/configs").await?;
-    for request in stack.configs.values() {
-        let name = request.name.as_deref().unwrap_or_default();
-        match present.iter().find(|config| at(config, "/Spec/Name") == name) {
-            Some(config) if config["Spec"]["Data"].as_str() == request.data.as_deref() => {}
-            Some(_) => {
-                return Err(CliError::usage(format!(
-                    "config {name} exists with different content, and services may use it: rename \
-                     the new one in the stack file"
-                )));
-            }
-            None => {
-                println!("Creating config {name}");
-                client.post("/configs/create", request).await?;
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Creates the secrets that are missing. Bundles do not have their contents.
-async fn secrets(
-    client: &Client,
-    stack: &TypedStack,
+/// Bundles do not have the contents of secrets. So a secret that exists is used as it is, like an
+/// external one.
+fn fill_secrets(
+    stack: &mut TypedStack,
+    stored: &[StoredFile],
     contents: &BTreeMap<String, PathBuf>,
 ) -> CliResult<()> {
-    let present: Vec<Value> = client.get("/secrets").await?;
-    for (short, request) in &stack.secrets {
-        let name = request.name.as_deref().unwrap_or_default();
-        if present.iter().any(|secret| at(secret, "/Spec/Name") == name) {
-            continue;
-        }
+    stack.secrets.retain(|_, secret| {
+        let is_it = |file: &StoredFile| {
+            file.kind == DependencyKind::Secret && secret.name.as_ref() == Some(&file.name)
+        };
+        !stored.iter().any(is_it)
+    });
+    for (short, secret) in &mut stack.secrets {
+        let name = secret.name.as_deref().unwrap_or_default();
         let file = contents.get(short).or_else(|| contents.get(name)).ok_or_else(|| {
             CliError::usage(format!(
                 "secret {name} does not exist, and bundles contain none: create it, or \
@@ -149,10 +106,7 @@ async fn secrets(
         })?;
         let content =
             fs::read(file).map_err(|e| CliError::io(format!("read {}", file.display()), e))?;
-        let mut request = request.clone();
-        request.data = Some(BASE64_STANDARD.encode(content));
-        println!("Creating secret {name}");
-        client.post("/secrets/create", &request).await?;
+        secret.data = Some(BASE64_STANDARD.encode(content));
     }
     Ok(())
 }

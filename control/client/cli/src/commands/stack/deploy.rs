@@ -8,13 +8,13 @@ use super::{
     label, takeover,
 };
 use crate::{
-    args::{ResolveImage, StackDeploy},
+    args::{ResolveImage, StackDeploy, StackRollout},
     client::Client,
     error::CliResult,
 };
 use shoal_files::FileIdentity;
 use shoal_model::{docker::Platform, stacks::Origin};
-use shoal_stack_plan::{OneOff, Request, Resolve, Spec as _};
+use shoal_stack_plan::{OneOff, Request, Resolve, Spec as _, StoredFile};
 use shoal_stackfile::TypedStack;
 use std::{collections::BTreeSet, env, fs};
 
@@ -125,6 +125,39 @@ async fn deploy(
         images::order(client, &args.stack, built).await?;
     }
     deployment.carry_out(&prepared, origin).await
+}
+
+/// Deploys the stack of the bundle file at the absolute `path`. `secrets` adds the contents that the
+/// cluster lacks, and removes the other secrets from the stack.
+pub(crate) async fn of_bundle(
+    client: &Client,
+    mut stack: TypedStack,
+    path: String,
+    flags: &StackRollout,
+    secrets: impl FnOnce(&mut TypedStack, &[StoredFile]) -> CliResult<()>,
+) -> CliResult<()> {
+    let name = stack.name.clone();
+    label(&name)?;
+    // A bundle has Swarm's meaning, whatever its file was written for.
+    stack.services.values_mut().for_each(|service| service.intent.is_for_cluster = true);
+    let mut deployment = Deployment::open(client, &name, flags, Output::new(true)).await?;
+    let result = Box::pin(async {
+        let cluster = facts::objects(&deployment).await?;
+        secrets(&mut stack, &cluster.files)?;
+        // No path lies within the file, so all bind mounts are paths of the nodes.
+        let origin = Origin { project: name.clone(), machine: machine(), directory: path };
+        let request = deployment.with_flags(Request {
+            stack,
+            machine: origin.machine.clone(),
+            directory: origin.directory.clone(),
+            is_bundle: true,
+            ..Request::default()
+        });
+        let prepared = deployment.prepare(request, cluster).await?;
+        deployment.carry_out(&prepared, origin).await
+    });
+    let result = result.await;
+    deployment.close(result).await
 }
 
 /// This machine's name, for the history. Empty if the system does not tell it.
