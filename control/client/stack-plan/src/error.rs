@@ -18,6 +18,17 @@ pub enum PlanError {
          `shoal compose exec`"
     )]
     TemplatedMount { service: String, mount: String },
+    #[error(
+        "{service}: a run cannot mount both {first} on {first_node} and {second} on {second_node}. \
+         Bring them together: `shoal volume move {second} {first_node}`"
+    )]
+    DataApart {
+        service: String,
+        first: String,
+        first_node: String,
+        second: String,
+        second_node: String,
+    },
     #[error("{service}: {cause}")]
     Label { service: String, cause: String },
     #[error(

@@ -4,8 +4,8 @@ mod settling;
 
 use crate::{
     Cluster, LocalNetwork, PlanError, Request, Spec as _, StoredFile, as_compose, bridges, data,
-    images, jobs, labels, networks, reference::made_name, revisions::Untouched, routes, stopping,
-    takeover::Takeover, versions,
+    images, jobs, labels, networks, one_off, reference::made_name, revisions::Untouched, routes,
+    stopping, takeover::Takeover, versions,
 };
 use shoal_bind_mounts::{Fate, Orphan, Project};
 use shoal_labels::ANONYMOUS_OF;
@@ -251,6 +251,9 @@ impl Plan {
             images::rename(&mut spec, present.image());
         }
         let run = request.run_of(&key);
+        if run.is_some() {
+            one_off::check_data_is_together(spec.name(), &self.data.mounts, &cluster.survey)?;
+        }
         let service = ServicePlan {
             remarks: labels::of_service(&spec, present)?,
             action: if present.is_some() { Action::Update } else { Action::Create },

@@ -8,7 +8,7 @@ use crate::{
     paths,
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use serde_json::Value;
+use serde_json::{Value, json};
 use shoal_stackfile::{
     Build, DeclaredVolume, Need, PROJECT_NAME, SecretSource, Source, Stack, StackError, TypedStack,
     Variable, read_limited,
@@ -260,6 +260,14 @@ impl Project {
     /// Changes a service as an override file would.
     pub(super) fn edit(&mut self, service: &str, edit: Value) {
         shoal_stackfile::merge_definition(&mut self.file["services"][service], edit);
+    }
+
+    /// Lets a mount name one of the cluster's volumes, unless the file has that key.
+    pub(super) fn admit_volume(&mut self, name: &str) {
+        let declared = &mut self.file["volumes"];
+        if declared.get(name).is_none() && (declared.is_null() || declared.is_object()) {
+            declared[name] = json!({ "external": true });
+        }
     }
 
     pub(super) fn remove_key(&mut self, service: &str, key: &str) {

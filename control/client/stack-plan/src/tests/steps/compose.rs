@@ -109,3 +109,23 @@ fn a_step_of_a_profile_is_not_restarted_after_a_failure() {
     };
     assert_eq!([condition(true), condition(false)], [json!("none"), json!(null)]);
 }
+
+#[test]
+fn a_run_is_refused_if_its_volumes_are_on_different_nodes() {
+    let file = "
+services: { web: { image: web, volumes: ['data:/data', 'before:/before'] } }
+volumes: { data: {}, before: { external: true } }";
+    let planned = |of_before: &str| {
+        let mut cluster = Cluster::default();
+        for (volume, node) in [("shop_data", "n1"), ("before", of_before)] {
+            let id = shoal_bind_mounts::NodeId(node.to_owned());
+            let surveyed = cluster.survey.nodes.entry(id.clone()).or_default();
+            surveyed.hostname = node.to_owned();
+            cluster.survey.copies.insert(volume.to_owned(), [id].into());
+        }
+        plan(&running_once(file, &["web"]), &cluster, &mut NoFiles)
+    };
+    planned("n1").unwrap();
+    let refusal = planned("n2").unwrap_err().to_string();
+    assert!(refusal.ends_with("`shoal volume move before n1`"), "{refusal}");
+}

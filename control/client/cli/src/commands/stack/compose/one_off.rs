@@ -118,7 +118,13 @@ fn override_service(project: &mut Project, key: &str, args: &ComposeRun) -> CliR
                     Err(_) => format!("{source}:{rest}"),
                 }
             }
-            None => volume.clone(),
+            None => {
+                if let Some((name, _)) = volume.split_once(':').filter(|_| !volume.starts_with('~'))
+                {
+                    project.admit_volume(name);
+                }
+                volume.clone()
+            }
         });
     }
     if !args.publish.is_empty() {
