@@ -1,6 +1,9 @@
 //! Resolves a frontend of a service into a [`Plan`]: who may connect, which tasks get the traffic, and
-//! what happens when there are none. The load balancer's tables and both proxies only translate
+//! what happens when there are none. The load balancer's tables and both proxies are built from
 //! plans, and `service explain` prints them. Pure.
+//!
+//! A node makes two decisions outside the plan. It takes the tasks of unresponsive peers out of its
+//! table before planning, and afterwards adds a stack's starting tasks to a VIP that has no others.
 mod groups;
 mod ignored;
 mod plan;
