@@ -2,7 +2,8 @@
 //!
 //! Data stays where an earlier deployment has put it, whichever machine deploys now.
 use crate::{
-    NodeId, Orphan, Packed, PathMap, PlanError, Project, Replicas, Service, Stack, Survey,
+    Comparison, Counterpart, NodeId, Orphan, Packed, PathMap, PlanError, Project, Replicas,
+    Service, Stack, Survey,
     claims::Claims,
     consents::Allowed,
     past::{Past, sent_files, software},
@@ -402,9 +403,11 @@ impl<'a> Facts<'a> {
         let local = project.kind(source);
         let was_writable = bind.deployed.is_some_and(|mount| mount.read_only != Some(true));
         let has_become_read_only = was_writable
-            && self.project_node.is_some()
             && local.has_content()
-            && bind.deployed_source().as_ref() == Some(source);
+            && match self.project_node {
+                Some(_) => bind.deployed_source().as_ref() == Some(source),
+                None => self.checkout_has_all(bind, project),
+            };
         // Programs on the hosts may update a path that is already mounted from there.
         if let Some(path) = self.deployed_path(bind).filter(|_| !has_become_read_only) {
             return Ok(Storage::Host(path));
@@ -437,6 +440,27 @@ impl<'a> Facts<'a> {
             Err(_) if is_beside_project => Ok(Storage::Host(source.clone())),
             packed => packed.map(Storage::Sent),
         }
+    }
+
+    /// Whether a checkout outside the cluster can replace the host path that tasks have used. It cannot
+    /// if a node has more files there, or newer ones, since tasks may have written them.
+    fn checkout_has_all(&self, bind: &Bind<'_>, project: &mut dyn Project) -> bool {
+        let Some(path) = self.deployed_path(bind) else { return false };
+        let Some(own_files) = project.report(&bind.source).files else { return false };
+        let holders = self.survey.holders(&path);
+        let has_all = !holders.is_empty()
+            && holders.iter().all(|node| {
+                let files =
+                    self.survey.nodes[node].paths.get(&path).and_then(|report| report.files);
+                let counterpart = Counterpart::HostPath(path.clone(), node.clone());
+                let comparison = Comparison { source: bind.source.clone(), counterpart };
+                files.is_some_and(|files| files <= own_files)
+                    && project
+                        .compare(&comparison)
+                        .is_ok_and(|summary| summary.rewritten.is_empty())
+            });
+        tracing::debug!(path, has_all, "compared a checkout with a path that becomes read-only");
+        has_all
     }
 
     pub(crate) fn pack(&self, path: &str, project: &mut dyn Project) -> Result<Packed, PlanError> {

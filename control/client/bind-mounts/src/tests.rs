@@ -29,6 +29,11 @@ impl Project for Local {
         self.kinds.get(path).copied().unwrap_or_default()
     }
 
+    fn report(&self, path: &str) -> PathReport {
+        let kind = self.kind(path);
+        PathReport { kind, files: kind.has_content().then_some(1), ..PathReport::default() }
+    }
+
     fn compare(&mut self, _: &Comparison) -> Result<MergeSummary, NotCompared> {
         Ok(self.difference.clone())
     }
@@ -200,6 +205,23 @@ fn data_that_has_vanished_is_not_replaced_by_an_empty_directory() {
     case.runs("n2", "./data:/d").labels.insert(BIND_PATHS.into(), json!([DATA]).to_string());
     case.claim(DATA, "n2", "db");
     assert!(matches!(case.plan(), Err(PlanError::Vanished { .. })));
+}
+
+#[test]
+fn from_outside_an_edited_path_becomes_read_only_unless_the_node_has_more() {
+    let planned = |on_node: u64, rewritten: &[&str]| {
+        let mut case = Case::outside();
+        case.local.kinds.insert(DATA.into(), PathKind::Directory);
+        case.local.difference.unsent.push("content/site.conf".into());
+        case.local.difference.rewritten.extend(rewritten.iter().map(ToString::to_string));
+        case.service("web", &["./data:/d:ro"]);
+        case.runs("n2", "./data:/d");
+        case.has("n2", DATA, "settings").files = Some(on_node);
+        case.claim(DATA, "n2", "web");
+        case.plan()
+    };
+    assert_eq!(mounted(&planned(1, &[]).unwrap(), "web", "/d")[0]["Type"], "image");
+    assert!(planned(2, &[]).is_err() && planned(1, &["content/state"]).is_err());
 }
 
 #[test]
