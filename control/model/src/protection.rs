@@ -4,7 +4,7 @@ use crate::{
     data::{DataId, NodeId},
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// By `VOLUME@SERVICE`.
 pub const PROTECTIONS: RecordKind<Protection> = RecordKind::new("protected-volumes");
@@ -21,4 +21,8 @@ pub struct Protection {
     pub service: String,
     /// The service's standby and backup labels.
     pub labels: BTreeMap<String, String>,
+    /// The services that shared the volume, and set a label to `none` to leave its protection to
+    /// `service`. Their labels do not end it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub sharers: BTreeSet<String>,
 }

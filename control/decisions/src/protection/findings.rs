@@ -20,7 +20,7 @@ pub fn findings(state: &State) -> Vec<Finding> {
         PAIRS.values(state).into_iter().flat_map(|pair| pair.volumes).map(DataId::from),
     );
     for kind in Kind::ALL {
-        let labelled = state.services.values().filter(|service| kind.is_mentioned(&service.spec));
+        let labelled = state.services.values().filter(|service| kind.is_on(&service.spec));
         let covered = BTreeSet::from_iter(labelled.flat_map(|service| data_of(state, service)));
         for record in &mut records {
             // Without a labelled service the rounds continue, but no takeover is automatic.
@@ -53,7 +53,7 @@ fn lost(state: &State, record: &Protection) -> Option<Finding> {
         shown(labels)
     );
     let remedy = format!(
-        "give these labels to {writer}, with one replica, or remove the protection: \
+        "give these labels to {writer}, or remove the protection: \
          `shoal volume unprotect {}`",
         volume.quoted()
     );

@@ -138,7 +138,11 @@ pub fn inherited(state: &State, spec: &ServiceSpec) -> Labels {
     });
     records.sort_by_key(|record| record.service != service.name());
     for kind in Kind::ALL {
-        let mut covered = records.iter().filter(|record| kind.covers(&record.volume));
+        let is_left_to_other =
+            |record: &Protection| kind.is_declined(spec) && record.sharers.contains(service.name());
+        let mut covered = records
+            .iter()
+            .filter(|record| kind.covers(&record.volume) && !is_left_to_other(record));
         if let Some(record) = covered.find(|it| it.labels.contains_key(kind.switch())) {
             labels.extend(record.labels.clone().into_iter().filter(|(name, _)| kind.has(name)));
         }

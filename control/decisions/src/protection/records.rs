@@ -54,21 +54,37 @@ impl Records {
         }
     }
 
+    /// Each service has to find the records of the others, so those with protection go first too.
+    fn follow_all(&mut self, state: &State) {
+        let services = state.services.values();
+        let (protected, others): (Vec<_>, Vec<_>) =
+            services.partition(|service| wants_protection(&service.spec));
+        for service in protected.iter().chain(&protected).chain(&others) {
+            self.follow(state, service);
+        }
+    }
+
     fn entry(&mut self, volume: &DataId, service: &str) -> &mut Protection {
         self.0.entry(format!("{volume}@{service}")).or_insert_with(|| Protection {
             volume: volume.clone(),
             node: None,
             service: service.to_owned(),
             labels: BTreeMap::new(),
+            sharers: BTreeSet::new(),
         })
     }
 
     fn end(&mut self, state: &State, service: &Service, volume: &DataId, kind: Kind) {
         let from = self.0.range_mut(format!("{volume}@")..).map(|(_, record)| record);
         for record in from.take_while(|record| record.volume == *volume) {
-            if record.service == service.name()
-                || is_orphan(state, record) && is_same_data(state, record, service)
-            {
+            let is_own = record.service == service.name();
+            if !is_own && !is_same_data(state, record, service) {
+                continue;
+            }
+            let is_declined = kind.is_declined(&service.spec);
+            if !is_own && !is_orphan(state, record) {
+                record.sharers.extend(is_declined.then(|| service.name().to_owned()));
+            } else if is_own || !(is_declined && record.sharers.contains(service.name())) {
                 record.labels.retain(|name, _| !kind.has(name));
             }
         }
@@ -93,9 +109,7 @@ pub fn plan(state: &State, reports: &Reports) -> Vec<Change> {
     for record in records.0.values_mut().filter(|record| is_gone(state, reports, &record.volume)) {
         record.labels.clear();
     }
-    for service in state.services.values() {
-        records.follow(state, service);
-    }
+    records.follow_all(state);
     let mut changes = records.into_changes(state);
     changes.extend(anonymous::forget_owners(state));
     changes.extend(conversion::forget_outdated(state));
@@ -138,6 +152,9 @@ pub fn after_update(state: &State, present: &Service, updated: &Service) -> Vec<
 /// The changes that go with a service's removal, in case [`plan`] has not seen its labels yet.
 pub fn before_removal(state: &State, service: &Service) -> Vec<Change> {
     let mut records = Records::of(state);
+    if Kind::ALL.iter().any(|kind| kind.is_mentioned(&service.spec)) {
+        records.follow_all(state);
+    }
     records.follow(state, service);
     [records.into_changes(state), anonymous::before_removal(state, service)].concat()
 }
