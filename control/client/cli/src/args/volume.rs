@@ -93,8 +93,9 @@ pub enum VolumeCommand {
     Recover(VolumeRecover),
     /// Stop the standby and backups that a volume has kept from a removed service
     Unprotect {
-        /// Volume name
-        volume: String,
+        /// Volume names
+        #[arg(required = true, value_name = "VOLUME")]
+        volumes: Vec<String>,
     },
     /// Fail over to a volume's standby, discarding writes since the last sync
     Takeover {

@@ -40,11 +40,13 @@ pub(crate) async fn run(client: &Client, command: VolumeCommand) -> CliResult<()
             super::takeover::run(client, &volume, force).await
         }
         VolumeCommand::Recover(asked) => volume_recover::run(client, &asked).await,
-        VolumeCommand::Unprotect { volume } => {
-            client.post_empty(&format!("/shoal/copies/{}/unprotect", escape(&volume))).await?;
-            println!(
-                "{volume} no longer has the standby and backups of its former service. Its snapshots stay."
-            );
+        VolumeCommand::Unprotect { volumes } => {
+            for volume in volumes {
+                client.post_empty(&format!("/shoal/copies/{}/unprotect", escape(&volume))).await?;
+                println!(
+                    "{volume} no longer has the standby and backups of its former service. Its snapshots stay."
+                );
+            }
             Ok(())
         }
         VolumeCommand::Where => current_volumes::list(client).await,
