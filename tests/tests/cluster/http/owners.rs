@@ -10,7 +10,7 @@ fn a_taken_host_is_named_until_it_is_shared_or_exclusive() {
     scene.begin("owner", 0, &[LABEL], &SERVER);
     scene.begin("taker", 0, &[LABEL, "--label=shoal.http.path=/pay"], &SERVER);
     let taken =
-        || advised(cluster.node(0), "route-faulty", "routes of taker").saying("it takes requests");
+        || advised(cluster.node(0), "route-faulty", "routes of taker").saying("it has a route");
     for form in ["shoal service update -d --label-add * *", "shoal http enable --exclusive-hosts"] {
         taken().follow(form, &[]);
         shoal(cluster, "service update -d --label-rm shoal.http.share-with owner");

@@ -63,7 +63,7 @@ fn findings(overview: &Overview, now: i64) -> Vec<Finding> {
 
 /// It is a notice, since stacks may well be meant to serve one host together.
 fn of_taken_host(TakenHost { origin, host, owner, label }: &TakenHost) -> Finding {
-    let what = format!("it takes requests for {host}, which {owner} of another stack had first");
+    let what = format!("it has a route for {host}, which {owner} of another stack had first");
     // The label has names that users have chosen, and the command is pasted into a shell.
     let is_plain = label.chars().all(|c| c.is_ascii_alphanumeric() || "._-,=".contains(c));
     let sharing = match is_plain && !owner.contains('/') {
@@ -71,7 +71,8 @@ fn of_taken_host(TakenHost { origin, host, owner, label }: &TakenHost) -> Findin
         false => format!("give {owner} the label {}", label.replace('`', "")),
     };
     let remedy = format!(
-        "if that is intended, {sharing}; otherwise run `shoal http enable --exclusive-hosts`"
+        "if that is intended, {sharing}; otherwise give one of the two another hostname, or leave \
+         it to {owner} with `shoal http enable --exclusive-hosts`"
     );
     finding(Severity::Notice, Fault::RouteFaulty, format!("routes of {origin}"), what, &remedy)
 }
