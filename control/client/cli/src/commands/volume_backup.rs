@@ -66,7 +66,8 @@ async fn at_its_node(client: &Client, volume: &str, node: Option<&str>) -> CliRe
         let node: Value = client.get(&format!("/nodes/{}", escape(name))).await?;
         if is_claimed && copies.iter().all(|copy| copy.node_id != at(&node, "/ID")) {
             eprintln!(
-                "WARNING: tasks use the copy on {name} only after `shoal volume use {volume} {name}`"
+                "WARNING: the copy on {name} is not the current one, so tasks do not use it. To \
+                 replace the current copy with it, run `shoal volume use {volume} {name}`"
             );
         }
         return client.at_node(at(&node, "/ID"));
