@@ -74,7 +74,7 @@ pub use requests::FailingRequests;
 pub use returns::Returns;
 pub use versions::versions_in_use;
 
-use crate::volumes::Volumes;
+use crate::volumes::{Volumes, other_stacks};
 use shoal_model::{
     ClusterCounts, ClusterStatus, Fault, Finding, NodeHealth, NodeState, Role, ServiceTaskCounts,
     Severity, State, Timestamp,
@@ -123,6 +123,7 @@ pub fn cluster_status_at(
     findings.extend(volumes::failed_moves(state));
     findings.extend(binds::findings(state));
     findings.extend(second_writers::orphans(state));
+    findings.extend(other_stacks::findings(state));
     findings.extend(volumes::disputes(state, &volumes));
     findings.extend(versions::findings(state));
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);

@@ -120,7 +120,6 @@ pub use tables::{
 pub use task_counts::task_counts;
 pub use verdict::Judge;
 pub use volumes::{
-    VolumeError, anonymous, choose_copy, conversion, course, current_volumes,
-    empty_replicas_warning, generations, moves, starts, strand_volumes, suitable_nodes,
-    volume_copies,
+    VolumeError, anonymous, choose_copy, conversion, course, current_volumes, dangers, deletion,
+    generations, moves, starts, strand_volumes, suitable_nodes, usage, volume_copies,
 };

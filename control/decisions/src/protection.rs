@@ -19,6 +19,7 @@ use crate::{
     },
 };
 use shoal_common::durations;
+use shoal_labels::VOLUME_COPIES;
 use shoal_model::{Load, Node, Service, State, Task, Timestamp, VolumeClaim, data::DataId, docker};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -59,8 +60,9 @@ pub(crate) fn check_service(
     }
     if owned_by_slot(&service, 1).is_empty() {
         return Err(format!(
-            "label {label} needs a volume that belongs to one task: a named, writable, local \
-             volume of a service with one replica, or one with {{{{.Task.Slot}}}} in its name"
+            "label {label} needs a volume that belongs to one task or has one copy: a named, \
+             writable, local volume of a service with one replica or with the label \
+             {VOLUME_COPIES}=one, or a volume with {{{{.Task.Slot}}}} in its name"
         ));
     }
     check_managers(state, &format!("label {label}"))

@@ -1,7 +1,9 @@
 //! Keeps a task with the current copy of its local volumes.
 //!
 //! A task *owns* a writable named volume if its service has one task, or if the name depends on the
-//! slot. Once the task's node reports that volume, the node gets a *claim*. From then on the owner
+//! slot. Replicas that share one copy all own it.
+//!
+//! Once the task's node reports that volume, the node gets a *claim*. From then on the owner
 //! and the tasks that share the volume run there or wait, until an operator chooses another copy.
 //! Volumes on servers and in plugins are never reported, and so never claimed.
 //!
@@ -12,7 +14,11 @@
 //! | `anonymous` | anonymous volumes that pass to the next task |
 //! | `claims` | makes and drops claims, for the orchestrator |
 //! | `placement` | where a task may run and why it waits, for the scheduler |
-//! | `replicas` | new replicas that would start without the data |
+//! | `one_copy` | the label that makes replicas share one copy |
+//! | `dangers` | what a new specification would do to the data that exists |
+//! | `other_stacks`, `programs` | a second stack that runs the same program on a volume |
+//! | `usage` | which stacks use a volume, or have used it |
+//! | `deletion` | which volumes a stack's command may delete |
 //! | `losses` | tasks that wait on their node for a volume that was deleted |
 //! | `choice` | an operator's choice of a copy, and the list of current ones |
 //! | `moves` | the steps by which the current copy passes to another node |
@@ -27,18 +33,23 @@ mod choice;
 mod claims;
 pub mod conversion;
 pub mod course;
+pub mod dangers;
+pub mod deletion;
 pub mod generations;
 pub(crate) mod host_paths;
 pub(crate) mod losses;
 mod mounts;
 pub mod moves;
+pub(crate) mod one_copy;
+pub(crate) mod other_stacks;
 mod placement;
-mod replicas;
+mod programs;
 pub(crate) mod sharing;
 pub mod starts;
 pub(crate) mod succession;
 #[cfg(test)]
 mod tests;
+pub mod usage;
 
 pub(crate) use choice::pass_to_standby;
 pub use choice::{VolumeError, choose_copy, current_volumes, strand_volumes, volume_copies};
@@ -52,7 +63,6 @@ pub(crate) use mounts::{
 };
 pub use placement::suitable_nodes;
 pub(crate) use placement::{Constraints, Placement, Volumes, Wait};
-pub use replicas::empty_replicas_warning;
 
 /// Whether the node has version 0.5.0 or an earlier one.
 fn predates_data_ids(node: &shoal_model::Node) -> bool {

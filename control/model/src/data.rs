@@ -11,6 +11,7 @@
 mod anonymous;
 mod conversion;
 pub mod project_files;
+mod rules;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ pub use anonymous::{
     AnonymousOwner, FORMER_OWNERS, FormerOwner, LAST_SLOTS, SlotNodes, anonymous_name,
 };
 pub use conversion::{CONVERSIONS, Conversion, ConversionStep, ConvertRequest, Converted};
+pub use rules::{CopyPlace, Danger, DangerKind, Deletion, DeletionRequest, Kept};
 
 use crate::{
     binds,

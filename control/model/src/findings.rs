@@ -126,7 +126,7 @@ pub enum Fault {
     VolumeSplit,
     /// A task writes to a host path, and its successor may start on another node.
     BindNotKept,
-    /// An orphaned service or a standalone container writes the same data as a task.
+    /// An orphaned service, another stack or a standalone container writes the same data as a task.
     SecondWriter,
     /// A copy of a volume is newer than the cluster's state knows.
     VolumeDisputed,

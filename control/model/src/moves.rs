@@ -67,6 +67,8 @@ pub enum VolumeCall {
     Cancel(String),
     /// Takes a step of a conversion.
     Convert(Box<crate::data::ConversionStep>),
+    /// Decides which of a stack's volumes may be deleted. Lists a [`crate::data::Deletion`] for each.
+    Release(crate::data::DeletionRequest),
     /// Removes an old copy.
     RemoveCopy {
         /// Name of the volume.

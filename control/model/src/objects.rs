@@ -269,6 +269,9 @@ pub struct NodeDescription {
     /// Whether it converts data into volumes, and passes anonymous volumes to a renamed service.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub knows_data_ids: bool,
+    /// Whether, as the leader, it keeps replicas with one copy and records who has used a volume.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_data_rules: bool,
     /// Mount points of its network file systems. A node with many reports only some.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub network_mounts: Vec<String>,

@@ -91,6 +91,27 @@ pub struct Origin {
     pub machine: String,
     /// The project's directory on that machine.
     pub directory: String,
+    /// What else identifies the project, such as a digest of its Git remote. `None` from clients up
+    /// to 0.6.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub marks: Option<BTreeSet<String>>,
+}
+
+impl Origin {
+    /// The mark of a project whose name is chosen in its files, and is not only its directory's.
+    pub const NAMED: &str = "named";
+
+    /// Whether this is the project of an earlier revision. Equal names of directories are no evidence.
+    pub fn continues(&self, earlier: &Origin) -> bool {
+        let is_same_place = self.machine == earlier.machine && self.directory == earlier.directory;
+        let has_common_mark = match (&self.marks, &earlier.marks) {
+            (Some(own), Some(others)) => !own.is_disjoint(others),
+            (Some(own), None) => own.contains(Origin::NAMED),
+            // An earlier client expects that the name is enough.
+            (None, _) => true,
+        };
+        self.project == earlier.project && (is_same_place || has_common_mark)
+    }
 }
 
 /// One deployment. A [`History`] lists revisions without their content.

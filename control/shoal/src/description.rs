@@ -104,6 +104,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         copy_sequences: Default::default(),
         knows_binds: true,
         knows_data_ids: true,
+        knows_data_rules: true,
         network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),
         grants: Vec::new(),

@@ -1,6 +1,7 @@
 //! Labels whose value is one of several words, each as an enum. The table lists the same words.
 use crate::{
-    ANONYMOUS, BINDS, FAILOVER, InvalidValue, LabelMap, REBALANCE, SCHEDULE_OVERLAP, WATCH, word,
+    ANONYMOUS, BINDS, FAILOVER, InvalidValue, LabelMap, REBALANCE, SCHEDULE_OVERLAP, VOLUME_COPIES,
+    WATCH, word,
 };
 
 macro_rules! choices {
@@ -34,6 +35,13 @@ macro_rules! choices {
             /// If its value is none of the words.
             pub fn read(labels: &impl LabelMap) -> Result<Option<$name>, InvalidValue> {
                 labels.value($label).map($name::parse).transpose()
+            }
+
+            /// The label's value.
+            pub fn as_str(self) -> &'static str {
+                match self {
+                    $($name::$variant => $word,)*
+                }
             }
 
             /// Whether the object has the label with this value.
@@ -97,5 +105,15 @@ choices! {
         Keep = "keep",
         /// New, empty volumes.
         Renew = "renew",
+    }
+
+    /// How many copies of each named volume a service's replicas have.
+    VolumeCopies for VOLUME_COPIES {
+        /// One, and all tasks run on its node.
+        One = "one",
+        /// One on each node, and the tasks may leave them all behind.
+        PerNode = "per-node",
+        /// One is wanted, but an operator has yet to choose among several.
+        Unmerged = "unmerged",
     }
 }

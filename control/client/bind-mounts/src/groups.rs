@@ -102,14 +102,18 @@ impl<'a> Facts<'a> {
         groups
     }
 
-    /// The named volumes that keep their tasks together, because a single replica writes them.
+    /// The named volumes that keep their tasks together, because a single replica writes them or all
+    /// replicas share them.
     fn owned_volumes(&self) -> BTreeSet<&'a str> {
         let single = self.stack.services.iter().filter(|it| it.replicas == Replicas::Single);
         let written = single.flat_map(Service::mounts).filter(|it| it.read_only != Some(true));
         let all = self.survey.suitable([]);
         let is_shared =
             |mount| bound_directory(mount).is_some_and(|path| self.is_shared(path, &all));
-        written.filter(|mount| !is_shared(mount)).filter_map(local_volume).collect()
+        let services = self.stack.services.iter();
+        let sharing = services.filter(|service| self.survey.with_one_copy.contains(&service.name));
+        let mounts = written.chain(sharing.flat_map(Service::mounts));
+        mounts.filter(|mount| !is_shared(mount)).filter_map(local_volume).collect()
     }
 
     /// The directories that the group's new volumes are bound to.

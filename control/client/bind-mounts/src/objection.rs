@@ -51,6 +51,8 @@ pub struct Remedy {
 pub struct Objections {
     /// The user's command.
     pub command: String,
+    /// Its words that follow the flags.
+    pub arguments: String,
     /// The most dangerous comes first.
     pub all: Vec<Objection>,
 }
@@ -129,7 +131,7 @@ impl Objections {
             }
             line = format!("{line} {flag}");
         }
-        writeln!(f, "    {line}")
+        writeln!(f, "    {}", format!("{line} {}", self.arguments).trim_end())
     }
 }
 

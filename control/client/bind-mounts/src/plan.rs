@@ -18,6 +18,7 @@ use shoal_files::Settlement;
 use shoal_labels::{ANONYMOUS, BIND_PATHS, FIRST_NODE};
 use shoal_model::{
     binds::{FilesImage, bind_source, seed_of},
+    data::DataId,
     docker,
     stacks::MountRecord,
 };
@@ -40,6 +41,10 @@ pub struct Plan {
     pub new_anonymous: BTreeMap<String, Vec<String>>,
     /// The pruned services whose tasks must have stopped before any service starts on their data.
     pub stop_first: BTreeSet<String>,
+    /// The services whose tasks will wait until the user acts, each with the reason and the remedy.
+    pub blocked: BTreeMap<String, String>,
+    /// The volumes that the user lets the stack share with other stacks.
+    pub shared: BTreeSet<DataId>,
     /// A plan that has any is not handed out.
     pub(crate) objections: Vec<Objection>,
 }
@@ -137,7 +142,11 @@ pub fn plan(stack: &Stack, survey: &Survey, project: &mut dyn Project) -> Result
     let mut seen = BTreeSet::new();
     all.retain(|objection| seen.insert(objection.danger.clone()));
     all.sort_by_key(|objection| objection.rule);
-    Err(PlanError::Stopped(Objections { command: stack.command.clone(), all }))
+    Err(PlanError::Stopped(Objections {
+        command: stack.command.clone(),
+        arguments: stack.arguments.clone(),
+        all,
+    }))
 }
 
 fn for_files<'a>(
@@ -167,6 +176,7 @@ fn for_files<'a>(
         planner.label_paths(service);
         planner.label_first_node(service);
         planner.anonymous_volumes(service);
+        planner.label_copies(service);
         planner.warn_if_unplaceable(service);
         planner.warn_of_missing_directories(service);
         planner.warn_of_separate_volumes(service);

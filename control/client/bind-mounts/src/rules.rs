@@ -10,8 +10,10 @@
 //! | `anonymous` | which service gets the anonymous volumes of a former one? |
 //! | `writers` | does something outside the files write its data? |
 //! | `external` | does an external volume exist? |
+//! | `dangers` | what do the managers' rules say, and has the user consented? |
 mod anonymous;
 mod compose;
+mod dangers;
 mod external;
 mod left;
 mod leftovers;
@@ -53,16 +55,16 @@ impl Use<'_> {
 struct Guard<'a> {
     facts: &'a Facts<'a>,
     project: &'a dyn Project,
-    homes: &'a Homes<'a>,
     plan: &'a mut Plan,
 }
 
 /// Adds the data behind each mount to the plan, and the reasons to stop.
 pub(crate) fn check(facts: &Facts<'_>, project: &dyn Project, homes: &Homes<'_>, plan: &mut Plan) {
     let uses = uses(facts, homes, plan);
-    let mut guard = Guard { facts, project, homes, plan };
+    let mut guard = Guard { facts, project, plan };
     let owners = guard.pass_anonymous_volumes();
     guard.check_writers(&uses);
+    guard.check_dangers(&uses);
     let first = guard.check_left_data(&uses, &owners);
     guard.check_compose(&first, &uses);
     guard.check_external(&uses);

@@ -18,6 +18,11 @@ impl Service {
             ..TaskSpecContainerSpec::default()
         };
         let order = spec.update_config.as_ref().and_then(|config| config.order);
+        let template = TaskSpec {
+            placement: template.and_then(|template| template.placement.clone()),
+            container_spec: Some(container),
+            ..TaskSpec::default()
+        };
         Service {
             name: spec.name.clone().unwrap_or_default(),
             image: image_of(spec),
@@ -26,11 +31,8 @@ impl Service {
             is_stopped: is_stopped(spec),
             is_job: mode.is_job(),
             starts_first: order == Some(ServiceSpecUpdateConfigOrderEnum::START_FIRST),
-            template: TaskSpec {
-                placement: template.and_then(|template| template.placement.clone()),
-                container_spec: Some(container),
-                ..TaskSpec::default()
-            },
+            outline: outline(spec, template.clone()),
+            template,
             deployed: present.map(Deployed::of),
         }
     }
@@ -78,6 +80,22 @@ impl ServiceChange {
         }
         mounts.extend(planned.into_values().flatten());
         container.mounts = Some(mounts);
+    }
+}
+
+/// Leaves out the variables, which may be large or secret.
+fn outline(spec: &ServiceSpec, mut template: TaskSpec) -> ServiceSpec {
+    if let Some((slim, full)) = template.container_spec.as_mut().zip(container_of(spec)) {
+        slim.image.clone_from(&full.image);
+        slim.command.clone_from(&full.command);
+        slim.args.clone_from(&full.args);
+    }
+    ServiceSpec {
+        name: spec.name.clone(),
+        labels: spec.labels.clone(),
+        mode: spec.mode.clone(),
+        task_template: Some(template),
+        ..ServiceSpec::default()
     }
 }
 

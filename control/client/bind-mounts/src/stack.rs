@@ -6,10 +6,12 @@ use crate::{
 };
 use shoal_common::clean_path;
 use shoal_files::FileIdentity;
-use shoal_labels::{Binds, STANDBY, word};
+use shoal_labels::{Binds, LabelMap as _, RUN_OF, STANDBY, VOLUME_COPIES, VolumeCopies, word};
 use shoal_model::{
-    binds::{bind_source, mounts_of},
+    binds::{bind_source, is_system_path, mounts_of},
+    data::DataId,
     docker,
+    stacks::Origin,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -28,8 +30,12 @@ pub struct Stack {
     pub sources: BTreeMap<String, Source>,
     /// The name that Compose gives the project.
     pub project: String,
+    /// Where the files are.
+    pub origin: Origin,
     /// Whether the files were written for Compose on one host.
     pub is_single_host: bool,
+    /// Whether the files expect each volume to have one copy.
+    pub shares_volumes: bool,
     /// The volumes that the files declare, by their full names.
     pub volumes: BTreeMap<String, Volume>,
     /// The stack's services in the cluster that are not among `services`.
@@ -42,6 +48,12 @@ pub struct Stack {
     pub consents: Consents,
     /// The user's command, quoted for a shell. Remedies append flags to it.
     pub command: String,
+    /// The words of that command that have to follow the flags, as in `compose run`.
+    pub arguments: String,
+    /// The full names of the `services` that the command leaves as they are.
+    pub skipped: BTreeSet<String>,
+    /// The full name of the service whose place a job of `compose run` takes.
+    pub run: Option<String>,
 }
 
 /// A volume that the files declare.
@@ -116,6 +128,8 @@ pub struct Service {
     pub starts_first: bool,
     /// Its placement and mounts.
     pub template: docker::TaskSpec,
+    /// The same with its name, labels, mode, image and command.
+    pub outline: docker::ServiceSpec,
     /// What the cluster has of it.
     pub deployed: Option<Deployed>,
 }
@@ -161,6 +175,19 @@ impl Stack {
                 .extend(service.mounts().iter().filter_map(bound_directory).map(str::to_owned));
             request.services.insert(service.name.clone(), service.template.clone());
             request.wants_engines |= self.has_new_mounts(service);
+            if !service.mounts().is_empty() {
+                let mut spec = service.outline.clone();
+                if self.asks_for_one_copy(service) {
+                    let one = VolumeCopies::One.as_str().to_owned();
+                    spec.labels.get_or_insert_default().insert(VOLUME_COPIES.to_owned(), one);
+                }
+                if self.run.as_ref() == Some(&service.name) {
+                    spec.labels
+                        .get_or_insert_default()
+                        .insert(RUN_OF.to_owned(), service.name.clone());
+                }
+                request.specs.push(spec);
+            }
         }
         let wanted = self.services.iter().map(|service| (&service.name, service.mounts()));
         let deployed =
@@ -172,6 +199,8 @@ impl Stack {
                 .for_each(|(record, _)| request.add(&record.data));
         }
         request.project.clone_from(&self.project);
+        request.is_rollback = self.is_rollback;
+        request.origin = Some(self.origin.clone());
         request.volumes.extend(self.volumes.values().map(|volume| self.compose_volume(volume)));
         request
             .paths
@@ -182,6 +211,18 @@ impl Stack {
             request.paths.insert(self.directory.clone());
         }
         request
+    }
+
+    /// A writable path counts too, because `volume convert` can make it a volume.
+    pub(crate) fn asks_for_one_copy(&self, service: &Service) -> bool {
+        let holds_data = |mount: &docker::Mount| match DataId::of_mount(mount) {
+            Some(DataId::HostPath(path)) => mount.read_only != Some(true) && !is_system_path(&path),
+            data => data.is_some(),
+        };
+        self.shares_volumes
+            && service.replicas != Replicas::Global
+            && service.labels.text(VOLUME_COPIES).is_none()
+            && service.mounts().iter().any(holds_data)
     }
 
     /// Whether the service may come to write or leave any data. In doubt, it does.

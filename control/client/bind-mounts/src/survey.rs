@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 use shoal_files::{PathKind, PathReport};
 use shoal_model::{
     Timestamp,
-    data::{AnonymousOwner, Conversion, DataId},
+    data::{AnonymousOwner, Conversion, Danger, DataId},
     docker,
     engines::EngineReport,
     protection::Protection,
-    stacks::MountRecord,
+    stacks::{MountRecord, Origin},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +30,12 @@ pub struct SurveyRequest {
     pub services: BTreeMap<String, docker::TaskSpec>,
     /// The name that Compose gives the project.
     pub project: String,
+    /// Where the project is. `None` from clients up to 0.6.0, for which its name is enough.
+    pub origin: Option<Origin>,
+    /// The parts of each service that the rules about data need.
+    pub specs: Vec<docker::ServiceSpec>,
+    /// Whether these come from a revision, whose volumes may have been replaced since.
+    pub is_rollback: bool,
     /// The volumes that the stack mounts, has mounted, or may have had under Compose.
     pub volumes: BTreeSet<String>,
     /// Whether nodes should describe their containers and the content of these volumes. That is
@@ -41,6 +47,12 @@ impl SurveyRequest {
     pub(crate) fn add(&mut self, data: &DataId) {
         let names = if data.host_path().is_some() { &mut self.paths } else { &mut self.volumes };
         names.insert(data.to_string());
+    }
+
+    /// The services that the client may ask about.
+    pub fn visible_specs(&self, sees: &dyn Fn(&str) -> bool) -> Vec<docker::ServiceSpec> {
+        let visible = self.specs.iter().filter(|spec| spec.name.as_deref().is_some_and(sees));
+        visible.cloned().collect()
     }
 
     /// Its paths and volumes.
@@ -82,6 +94,16 @@ pub struct Survey {
     pub orphan_nodes: BTreeMap<String, BTreeSet<NodeId>>,
     /// The stack's services that have no task, and will get none.
     pub idle: BTreeSet<String>,
+    /// Whether all managers apply the rules about data.
+    pub is_enforced: bool,
+    /// What these rules say about the requested services.
+    pub dangers: Vec<Danger>,
+    /// The requested services whose replicas will share one copy of each volume.
+    pub with_one_copy: BTreeSet<String>,
+    /// The volumes that belong to other stacks, and so not to a Compose project of this name.
+    pub foreign: BTreeSet<DataId>,
+    /// The last mounts of removed stacks whose project only has the same name.
+    pub namesakes: Vec<PastMount>,
 }
 
 /// A mount of a revision.
@@ -134,7 +156,7 @@ pub struct Owner {
 pub struct Neighbour {
     /// That stack.
     pub stack: String,
-    /// Whether it was deployed from a project with the same name.
+    /// Whether it was deployed from the same project. Only clients up to 0.6.0 read this.
     pub is_same_project: bool,
     /// The mount, with the nodes of its tasks.
     pub record: MountRecord,

@@ -67,8 +67,14 @@ pub(crate) fn of_origin(
     if origin.directory.is_empty() || request.rollback.is_some() || !is_elsewhere || !has_changes {
         return None;
     }
+    let advice = if request.origin().continues(origin) {
+        ""
+    } else {
+        ". If this is another project, give it another name: it gets the same services and data"
+    };
     Some(format!(
-        "The last revision of {}, number {}, came from another place: {}:{}. This one comes from {}:{}",
+        "The last revision of {}, number {}, came from another place: {}:{}. This one comes from \
+         {}:{}{advice}",
         request.stack.name,
         last.number,
         origin.machine,

@@ -20,6 +20,11 @@ pub(crate) fn describe(request: &Request, stack: &TypedStack, cluster: &Cluster)
     let volumes = stack.volumes.iter().map(|(key, volume)| {
         (volume.name.clone(), Volume { key: key.clone(), is_external: volume.is_external })
     });
+    let skipped = stack.services.iter().filter(|(key, service)| {
+        !request.deploys(key)
+            || request.keeps(key) && cluster.spec_of(service.spec.name()).is_some()
+    });
+    let run = request.run.as_ref().and_then(|run| stack.services.get(&run.key));
     Stack {
         name: stack.name.clone(),
         directory: request.directory.clone(),
@@ -28,12 +33,17 @@ pub(crate) fn describe(request: &Request, stack: &TypedStack, cluster: &Cluster)
         sources: sources.collect(),
         project: stack.compose_name.clone(),
         is_single_host: request.rollback.is_none() && stack.is_single_host(),
+        origin: request.origin(),
+        shares_volumes: request.shares_volumes(),
         volumes: volumes.collect(),
         orphans: orphans(request, cluster),
         is_rollback: request.rollback.is_some(),
         adoption: request.takeover.as_ref().map(crate::takeover::Takeover::adoption),
         consents: request.consents.clone(),
         command: request.command.clone(),
+        arguments: request.arguments.clone(),
+        skipped: skipped.map(|(_, service)| service.spec.name().to_owned()).collect(),
+        run: run.map(|service| service.spec.name().to_owned()),
     }
 }
 

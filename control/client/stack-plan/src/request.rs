@@ -2,8 +2,11 @@
 use crate::{OneOff, Resolve, takeover::Takeover};
 use shoal_bind_mounts::Consents;
 use shoal_files::FileIdentity;
-use shoal_model::{Timestamp, stacks::RevisionNumber};
-use shoal_stackfile::TypedStack;
+use shoal_model::{
+    Timestamp,
+    stacks::{Origin, RevisionNumber},
+};
+use shoal_stackfile::{Audience, TypedStack};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A deployment of files, or with [`Request::restoring`] a rollback.
@@ -15,6 +18,10 @@ pub struct Request {
     pub machine: String,
     /// The project's directory on the client's machine.
     pub directory: String,
+    /// See [`Origin::marks`].
+    pub marks: BTreeSet<String>,
+    /// Whether the user has run `shoal compose`, and so expects Compose's meaning.
+    pub is_compose: bool,
     /// A node that reports the same identity for that directory has the project.
     pub identity: Option<FileIdentity>,
     /// Whether to remove the services that `stack` lacks.
@@ -29,6 +36,8 @@ pub struct Request {
     pub takeover: Option<Takeover>,
     /// The user's command, quoted for a shell. Remedies append flags to it.
     pub command: String,
+    /// The words of that command that have to follow the flags, as in `compose run`.
+    pub arguments: String,
     /// Set if `stack` comes from a revision.
     pub rollback: Option<Rollback>,
     /// Whether `stack` comes from a bundle, which has Swarm's meaning and its final images.
@@ -46,6 +55,23 @@ pub struct Request {
 }
 
 impl Request {
+    /// Where its files are.
+    pub fn origin(&self) -> Origin {
+        Origin {
+            project: self.stack.compose_name.clone(),
+            machine: self.machine.clone(),
+            directory: self.directory.clone(),
+            marks: Some(self.marks.clone()),
+        }
+    }
+
+    /// Whether the files expect each volume to have one copy.
+    pub(crate) fn shares_volumes(&self) -> bool {
+        let limit = if self.is_compose { Audience::Either } else { Audience::OneHost };
+        self.is_of_files()
+            && self.stack.services.values().all(|service| service.intent.audience <= limit)
+    }
+
     pub(crate) fn deploys(&self, key: &str) -> bool {
         self.only.as_ref().is_none_or(|only| only.contains(key))
     }

@@ -36,6 +36,7 @@ impl Request {
         Request {
             stack,
             directory: revision.origin.directory.clone(),
+            marks: revision.origin.marks.iter().flatten().cloned().collect(),
             rollback: Some(Rollback {
                 number: revision.number,
                 finished: revision.finished,

@@ -2,6 +2,7 @@
 use super::{not_found, out_of_sequence, refuse, revision};
 use crate::{
     Revision, endpoint_without_allocation, protection, revise, roll_back, take_rebalance_once,
+    usage,
 };
 use shoal_model::{
     Change, ControlError, ErrorKind, Mode, Object, ObjectKind, RegistryAuth, Service, State,
@@ -98,14 +99,16 @@ pub fn updated_service(
 /// Stores an [`updated_service`], and updates the protection of its volumes.
 pub fn replace_service(state: &State, present: &Service, updated: Service) -> Vec<Change> {
     let mut changes = protection::after_update(state, present, &updated);
+    changes.extend(usage::record(state, present, Some(&updated)));
     changes.push(Change::Put(Object::Service(Arc::new(updated))));
     changes
 }
 
-/// Removes a service. Its volumes keep their protection.
+/// Removes a service. Its volumes keep their protection, and remember its stack.
 pub fn remove_service(state: &State, id: &str) -> Result<Vec<Change>, ControlError> {
     let service = state.services.get(id).ok_or_else(|| not_found(ObjectKind::Service, id))?;
     let mut changes = protection::before_removal(state, service);
+    changes.extend(usage::record(state, service, None));
     changes.push(Change::Delete(ObjectKind::Service, id.to_owned()));
     Ok(changes)
 }

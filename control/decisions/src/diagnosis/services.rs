@@ -59,7 +59,9 @@ pub(super) fn findings(
         found.extend(case.not_serving().or_else(|| case.slow()).or_else(|| case.incomplete()));
     }
     found.extend(case.direct_across_nat());
-    found.extend(volumes::split(state, copies, service));
+    found.extend(
+        volumes::unmerged(state, service).or_else(|| volumes::split(state, copies, service)),
+    );
     found.extend(case.paused_update().or_else(|| case.rolled_back_update()));
     found.extend(case.unverified_update());
     found

@@ -2,10 +2,16 @@
 use super::{finding, nodes::selector, plural, services::is_stopped};
 use crate::{
     copies::during_outage,
-    volumes::{Volumes, Wait, generations, losses::Held, mounts_data, moves, own_volumes},
+    volumes::{
+        Volumes, Wait, dangers, generations, losses::Held, mounts_data, moves, one_copy,
+        own_volumes,
+    },
 };
 use shoal_labels::DISPOSABLE;
-use shoal_model::{Fault, Finding, MovePhase, Service, ServiceTaskCounts, Severity, State, Task};
+use shoal_model::{
+    Fault, Finding, MovePhase, Service, ServiceTaskCounts, Severity, State, Task, binds::mounts_of,
+    data::DataId, stack_in,
+};
 
 /// A task waits for the node of its volume, or for a volume that is gone.
 pub(super) fn unavailable(
@@ -66,6 +72,45 @@ pub(super) fn split(state: &State, volumes: &Volumes<'_>, service: &Service) -> 
     let object = format!("service {}", service.name());
     let found = finding(Severity::Warning, Fault::VolumeSplit, &object, what, remedy);
     Some(Finding { since: Some(task.meta.created), ..found })
+}
+
+/// The service asks for one copy, but its replicas made their own before it did.
+pub(super) fn unmerged(state: &State, service: &Service) -> Option<Finding> {
+    let (volume, nodes) = one_copy::split_volumes(state, service).pop_first()?;
+    let hosts = dangers::hosts(&nodes);
+    let what =
+        format!("its replicas should share volume {volume}, but {hosts} have separate copies");
+    let tasks = with_volumes(state, service).filter(|task| task.is_wanted());
+    let placed = tasks.filter_map(|task| {
+        Some((task, *nodes.iter().find(|node| task.occupied_node() == Some(&node.id))?))
+    });
+    let first = placed.min_by_key(|(task, _)| task.slot);
+    let keeper = selector(state, first.map_or(nodes[0], |(_, node)| node));
+    // In the other order, the tasks would still write to copies that are already merged.
+    let choice = format!("run `shoal volume use {volume} {keeper}`, which deletes nothing");
+    let remedy = match first.and_then(|(task, _)| copy_command(service, task, &volume)) {
+        Some(copy) => format!(
+            "{choice}; then add each other node's files: `shoal volume backup --node NODE {volume} | {copy}`"
+        ),
+        None => format!("{choice}; then add the other nodes' files to that copy"),
+    };
+    let object = format!("service {}", service.name());
+    Some(finding(Severity::Warning, Fault::VolumeSplit, &object, what, remedy))
+}
+
+/// Unpacks an archive into the task's copy of the volume.
+fn copy_command(service: &Service, task: &Task, volume: &DataId) -> Option<String> {
+    let stack = stack_in(service.spec.labels.as_ref())?;
+    let key = service.name().strip_prefix(stack)?.strip_prefix('_')?;
+    let mount = mounts_of(&task.spec).iter().find(|mount| {
+        let is_whole =
+            mount.volume_options.as_ref().is_none_or(|options| options.subpath.is_none());
+        DataId::of_mount(mount).as_ref() == Some(volume)
+            && mount.read_only != Some(true)
+            && is_whole
+    })?;
+    let target = DataId::parse(mount.target.as_ref()?).quoted();
+    Some(format!("shoal compose -p {stack} cp -a --index {} - {key}:{target}", task.slot))
 }
 
 /// Also without a task that waits: the service may be scaled to 0, or run on.

@@ -7,7 +7,7 @@ use crate::{
     backups,
     schedules::label,
     standby,
-    volumes::{Constraints, anonymous, mounts_data, succession::Site},
+    volumes::{Constraints, anonymous, mounts_data, one_copy, succession::Site},
 };
 use shoal_model::{
     Service, State, Timestamp,
@@ -57,6 +57,7 @@ pub fn carry(
     {
         anonymous::keep_owner(present, spec);
     }
+    messages.extend(one_copy::complete(state, present, spec, omission));
     let name = spec.name.clone().unwrap_or_default();
     let of_volumes = inherited(state, spec);
     for kind in Kind::ALL {
@@ -166,6 +167,7 @@ fn will_have(state: &State, service: &Service, record: &Protection) -> bool {
 /// The previous specification with the protection that was turned on since. A rollback can be
 /// automatic, and then nobody would see a message.
 pub fn after_rollback(present: &ServiceSpec, mut previous: ServiceSpec) -> ServiceSpec {
+    one_copy::after_rollback(present, &mut previous);
     // Backups also cover the volumes that an image declares.
     let has_mounts = previous.task_template.as_ref().is_some_and(mounts_data);
     for kind in Kind::ALL.into_iter().filter(|kind| has_mounts || *kind == Kind::Backups) {

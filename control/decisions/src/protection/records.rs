@@ -3,7 +3,7 @@ use super::{kinds::Kind, wants_protection};
 use crate::{
     copies,
     standby::Reports,
-    volumes::{anonymous, conversion, host_paths, owned_by_slot, succession::Site},
+    volumes::{anonymous, conversion, host_paths, owned_by_slot, succession::Site, usage},
 };
 use shoal_labels::{BACKUP, STANDBY};
 use shoal_model::{
@@ -111,6 +111,7 @@ pub fn plan(state: &State, reports: &Reports) -> Vec<Change> {
     }
     records.follow_all(state);
     let mut changes = records.into_changes(state);
+    changes.extend(usage::forget_gone(state));
     changes.extend(anonymous::forget_owners(state));
     changes.extend(conversion::forget_outdated(state));
     changes.truncate(MAX_CHANGES);

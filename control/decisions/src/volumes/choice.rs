@@ -1,7 +1,7 @@
 //! An operator's choice of the current copy of a volume, and the list of current copies.
 use super::{
     claims::{self, ClaimEdits},
-    generations, losses, mounts,
+    generations, losses, mounts, one_copy,
     placement::{Constraints, Home, Volumes},
 };
 use crate::scheduler::candidates;
@@ -119,6 +119,10 @@ pub fn choose_copy<'a>(
         claims.filter(|(claim, node)| given_up(node.map_or(&claim.removed_node, |n| &n.id)));
     let mut services: BTreeSet<&str> = moved.map(|(claim, _)| claim.service.as_str()).collect();
     services.extend(waiting.filter(|(s, task)| owns(s, task)).map(|(service, _)| service.name()));
+    let data = DataId::parse(volume);
+    let mut unmerged = one_copy::unmerged(state, &data);
+    unmerged.retain(|service| node.is_some() && Constraints::of(service).admit(chosen));
+    services.extend(unmerged.iter().map(|service| service.name()));
     if services.is_empty() {
         services.insert("");
     }
@@ -138,6 +142,9 @@ pub fn choose_copy<'a>(
     let mut changes = edits.into_changes();
     changes
         .extend(without_stranded(state, |c| c.volume == volume && services.contains(&*c.service)));
+    let merged =
+        unmerged.iter().filter_map(|service| one_copy::merged(state, service, &data, chosen));
+    changes.extend(merged.map(|service| Change::Put(Object::Service(service.into()))));
     let is_left = |node: &str| node != chosen.id && given_up(node);
     changes.extend(users.iter().filter_map(|(_, task)| match node {
         Some(_) => displaced(task, is_left, now),

@@ -1,6 +1,8 @@
 //! The named volumes that a task mounts, as far as their content may be on one node only.
-use super::host_paths;
-use shoal_model::{DISPOSABLE_LABEL, Service, State, Task, binds, data::DataId, docker};
+use super::{host_paths, one_copy};
+use crate::constraints::Constraint;
+use shoal_labels::VolumeCopies;
+use shoal_model::{DISPOSABLE_LABEL, Mode, Service, State, Task, binds, data::DataId, docker};
 use shoal_template::{Context, expand};
 use std::collections::BTreeMap;
 
@@ -12,7 +14,7 @@ pub(super) struct Mounted {
     per_slot: bool,
     /// Whether it is labelled as disposable, or its options put it on a server or into memory.
     exempt: bool,
-    /// Whether it stands for a path that all replicas share, as they would on one host.
+    /// Whether all replicas share one copy of it, as they would on one host.
     together: bool,
 }
 
@@ -20,6 +22,10 @@ impl Mounted {
     /// Whether the tasks of this service claim it.
     pub(super) fn is_owned_by(self, service: &Service) -> bool {
         self.together || self.is_exclusive_to(service)
+    }
+
+    pub(super) fn is_per_slot(self) -> bool {
+        self.per_slot
     }
 
     /// Whether only one task of this service writes it.
@@ -44,10 +50,19 @@ fn driver(mount: &docker::Mount) -> Option<&docker::MountVolumeOptionsDriverConf
 }
 
 fn is_exempt(mount: &docker::Mount) -> bool {
+    is_disposable(mount) || is_on_server(mount)
+}
+
+pub(super) fn is_disposable(mount: &docker::Mount) -> bool {
     let options = mount.volume_options.as_ref();
     options.is_some_and(|options| shoal_labels::is_on(&options.labels, DISPOSABLE_LABEL))
-        || is_on_server(mount)
         || file_system(mount) == Some("tmpfs")
+}
+
+/// Whether other nodes can mount the same files.
+pub(super) fn is_remote(mount: &docker::Mount) -> bool {
+    let name = driver(mount).and_then(|driver| driver.name.as_deref()).unwrap_or_default();
+    is_on_server(mount) || !["", "local"].contains(&name)
 }
 
 fn file_system(mount: &docker::Mount) -> Option<&str> {
@@ -61,10 +76,7 @@ fn is_on_server(mount: &docker::Mount) -> bool {
 /// Whether tasks of this template write a volume that other nodes can mount as well.
 pub(crate) fn writes_remote_storage(template: &docker::TaskSpec) -> bool {
     let mut written = binds::mounts_of(template).iter().filter(|it| it.read_only != Some(true));
-    written.any(|mount| {
-        let name = driver(mount).and_then(|driver| driver.name.as_deref()).unwrap_or_default();
-        is_on_server(mount) || !["", "local"].contains(&name)
-    })
+    written.any(is_remote)
 }
 
 /// Whether tasks of this template mount a named local volume.
@@ -124,11 +136,41 @@ fn all(service: &Service, template: &docker::TaskSpec, slot: u64) -> BTreeMap<Da
         volume.exempt |= is_exempt(mount);
         volume.together |= binds::seed_of(mount).is_some();
     }
+    if !volumes.is_empty() {
+        let copies = one_copy::asked(&service.spec);
+        let is_pinned = copies == Ok(None) && !service.is_single() && names_one_node(template);
+        for volume in volumes.values_mut().filter(|volume| !volume.per_slot) {
+            volume.together |=
+                copies == Ok(Some(VolumeCopies::One)) || is_pinned && volume.writable;
+        }
+    }
     for kept in host_paths::kept(service, template) {
         let mounted = Mounted { writable: kept.is_written, together: true, ..Mounted::default() };
         volumes.insert(DataId::HostPath(kept.path), mounted);
     }
     volumes
+}
+
+/// Replicas that a constraint keeps on one node have one copy, with or without the label.
+pub(super) fn names_one_node(template: &docker::TaskSpec) -> bool {
+    let texts = template.placement.iter().flat_map(|placement| &placement.constraints).flatten();
+    texts.filter_map(|text| Constraint::parse(text).ok()).any(|constraint| constraint.names_node())
+}
+
+/// The named volumes of the first slot whose content is on nodes, also those of a global service.
+pub(super) fn with_data(service: &Service) -> BTreeMap<DataId, Mounted> {
+    let slot = u64::from(!service.mode().is_global());
+    let volumes =
+        service.spec.task_template.iter().flat_map(|template| all(service, template, slot));
+    volumes.filter(|(data, volume)| !volume.exempt && data.host_path().is_none()).collect()
+}
+
+/// The named volumes that all replicas mount under one name.
+pub(super) fn common_volumes(service: &Service) -> Vec<DataId> {
+    let volumes = of_service(service).into_iter();
+    let common =
+        volumes.filter(|(data, volume)| matches!(data, DataId::Volume(_)) && !volume.per_slot);
+    common.map(|(data, _)| data).collect()
 }
 
 /// The volumes of a slot whose copies matter. A global service has none: it wants one on each node.
@@ -178,4 +220,9 @@ pub(crate) fn owned_by_slot(service: &Service, slot: u64) -> Vec<String> {
     let volumes =
         volumes.filter(|(name, volume)| volume.writable && name.abilities().can_be_copied);
     volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name.into()).collect()
+}
+
+/// Whether the service is scaled to zero.
+pub(super) fn is_stopped(service: &Service) -> bool {
+    matches!(service.mode(), Mode::Replicated { replicas: 0 })
 }

@@ -17,6 +17,7 @@ use crate::{
     groups::Groups,
     protection::{check_task, newest_task},
 };
+use shoal_labels::VOLUME_COPIES;
 use shoal_model::{
     Change, MovePhase, MoveRequest, Node, NodeState, Object, Service, State, Task, TaskState,
     Timestamp, VolumeClaim, VolumeMove, data::DataId,
@@ -95,7 +96,13 @@ pub fn drain(state: &State, now: Timestamp) -> Vec<Change> {
     };
     let begun = state.nodes.values().filter(is_due).filter_map(|node| {
         let claim = node.volume_claims.iter().find(|claim| {
-            node.move_of(&claim.volume).is_none() && state.service_named(&claim.service).is_some()
+            // A host path that its service no longer mounts keeps its claim only for rollbacks.
+            let is_needed = |service: &Service| {
+                claim.data().host_path().is_none()
+                    || mounts::of_service(service).contains_key(claim.volume.as_str())
+            };
+            node.move_of(&claim.volume).is_none()
+                && state.service_named(&claim.service).is_some_and(is_needed)
         })?;
         let (volume, from) = (claim.volume.clone(), Some(node.id.clone()));
         let request = MoveRequest { volume, from, ..MoveRequest::default() };
@@ -236,9 +243,10 @@ fn source<'a>(state: &'a State, request: &MoveRequest) -> Result<&'a Node, Refus
         (None, _) => {
             Err("no node has a current copy of it: see `shoal volume ls --cluster`".into())
         }
-        _ if !has_claims && users(state, volume).next().is_some() => {
-            Err("it belongs to no single task, so each node has a copy of its own".to_owned())
-        }
+        _ if !has_claims && users(state, volume).next().is_some() => Err(format!(
+            "it belongs to no single task, so each node has a copy of its own; with the label \
+                 {VOLUME_COPIES}=one, replicas share one copy, which can move"
+        )),
         (Some(node), None) => Ok(node),
         (Some(one), Some(other)) => {
             Err(format!("{} and {} have it: choose with --from", one.hostname(), other.hostname()))

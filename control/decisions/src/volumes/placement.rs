@@ -211,8 +211,14 @@ impl<'a> Volumes<'a> {
                     let what = format!("volume {name} has yet to be created by {}", owner.name());
                     return Placement::Waits(Wait { what, remedy: String::new() });
                 }
-                None if volume.is_owned_by(service) => unclaimed.push(name),
-                None => {}
+                None => {
+                    if let Some(wait) = self.left_behind(service, &name) {
+                        return Placement::Waits(wait);
+                    }
+                    if volume.is_owned_by(service) {
+                        unclaimed.push(name);
+                    }
+                }
             }
         }
         if let Some((fate, name)) = lost.first() {
@@ -249,6 +255,17 @@ impl<'a> Volumes<'a> {
         }
     }
 
+    /// A wait if the service has used copies of the volume, and its constraints exclude them all.
+    fn left_behind(&self, service: &Service, volume: &DataId) -> Option<Wait> {
+        let constraints = Constraints::of(service);
+        if constraints.0.is_empty()
+            || self.copies(volume).iter().any(|node| constraints.admit(node))
+        {
+            return None;
+        }
+        super::dangers::wait(self.state, service, volume)
+    }
+
     /// Why the task cannot have a node because of its volumes. `None` if they are not the reason.
     pub(crate) fn wait(&self, task: &Task) -> Option<Wait> {
         let (nodes, volumes) = match self.placement(task) {
@@ -268,6 +285,7 @@ impl<'a> Volumes<'a> {
         });
         let (node, refusal, why) = refusals.collect::<Option<Vec<_>>>()?.into_iter().next()?;
         let host = node.hostname();
+        let what = format!("{} on {host}, which cannot take the task: {why}", subject(&volumes));
         let back = match refusal {
             Refusal::NotReady if node.status.state != NodeState::Ready => {
                 self.after_loss(Some(node), &volumes)
@@ -278,9 +296,30 @@ impl<'a> Volumes<'a> {
                     "let the node accept tasks: `shoal node update --availability active {node}`"
                 )
             }
-            _ => format!("change the service or {host} so that the node can run the task"),
+            Refusal::MaxReplicas if !volumes.is_empty() => {
+                let service = self.state.services.get(&task.service_id)?.name();
+                let remedy = format!(
+                    "lift the limit: `shoal service update --replicas-max-per-node 0 {service}`"
+                );
+                return Some(Wait { what, remedy });
+            }
+            _ => match volumes
+                .first()
+                .filter(|_| volumes.iter().all(|data| data.abilities().can_be_copied))
+            {
+                // The node works and has the data, so recovering from another copy would only lose writes.
+                Some(volume) => {
+                    let remedy = format!(
+                        "move the volume to a node that can: `shoal volume move {volume} NODE`, or \
+                         change the service or {host}, or start without the data: \
+                         `shoal volume start-empty {}`",
+                        volumes.join(" ")
+                    );
+                    return Some(Wait { what, remedy });
+                }
+                None => format!("change the service or {host} so that the node can run the task"),
+            },
         };
-        let what = format!("{} on {host}, which cannot take the task: {why}", subject(&volumes));
         Some(self.wait_for(what, &back, &volumes, &nodes))
     }
 

@@ -5,6 +5,8 @@ mod deleted;
 mod renamed;
 mod restored;
 mod runs;
+mod shared;
+mod stacks;
 
 use super::*;
 use crate::{

@@ -16,16 +16,21 @@ use crate::{
     revisions::{self, Encoded},
 };
 use serde::{Deserialize, Serialize};
+use shoal_decisions::usage;
 use shoal_model::{
     Change, Content, RecordKind, State, Timestamp,
     access::Permit,
+    data::DataId,
     docker,
     stacks::{
         Acquisition, Beginning, GRANTS, HISTORIES, LEASE_TIME, LeaseAction, LeaseId, Origin,
         Outcome, Revision, RevisionNumber, StackCall,
     },
 };
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// An expired lease that nobody else has asked for is removed after this time.
 const ABANDON_TIME: Duration = Duration::from_secs(3_600);
@@ -58,13 +63,17 @@ pub(crate) struct Draft {
     content: Encoded,
     restores: Option<RevisionNumber>,
     is_unchanged: bool,
+    #[serde(default)]
+    shared: BTreeSet<DataId>,
 }
 
 impl Draft {
     pub(crate) fn pack(beginning: Beginning) -> Result<Content, HistoryError> {
-        let Beginning { origin, content, restores, is_unchanged } = beginning;
+        let Beginning { origin, content, restores, is_unchanged, mut shared } = beginning;
+        // A deployer's mounts have been checked, so it can name no other stack's volume here.
+        shared.retain(|volume| content.mounts.iter().any(|mount| mount.data == *volume));
         let content = Encoded::new(&content)?;
-        Ok(pack(&Draft { origin, content, restores, is_unchanged })?.into())
+        Ok(pack(&Draft { origin, content, restores, is_unchanged, shared })?.into())
     }
 }
 
@@ -200,7 +209,7 @@ fn begin(
     permit: Option<&Permit>,
     time: Timestamp,
 ) -> Step {
-    let Draft { origin, content, restores, is_unchanged } = draft;
+    let Draft { origin, content, restores, is_unchanged, shared } = draft;
     let last = HISTORIES.get(state, stack)?.and_then(|mut history| history.revisions.pop());
     let mut changes = if let Some(last) = &last
         && is_unchanged
@@ -228,6 +237,7 @@ fn begin(
         lease.revision = Some(revision.number);
         revisions::append(state, stack, revision, permit.cloned())?
     };
+    changes.extend(usage::allow_sharing(state, stack, &shared)?);
     changes.extend(LEASES.put(state, stack, &lease)?);
     Ok(changes)
 }

@@ -95,8 +95,9 @@ async fn begin(
     body: Body,
 ) -> Answer {
     let mut beginning: Beginning = read_json(body).await?;
-    let Origin { project, machine, directory } = &beginning.origin;
-    if project.len() + machine.len() + directory.len() > MAX_ORIGIN_BYTES {
+    let Origin { project, machine, directory, marks } = &beginning.origin;
+    let marks: usize = marks.iter().flatten().map(String::len).sum();
+    if project.len() + machine.len() + directory.len() + marks > MAX_ORIGIN_BYTES {
         return Err(ApiError::bad("the project's name or directory is too long"));
     }
     ctx.swarm.catch_up().await?;

@@ -1,8 +1,8 @@
 //! What a deploying client, the API and the leader tell each other about a stack's lease.
 use super::{History, Origin, Outcome, RevisionContent, RevisionNumber};
-use crate::{Content, Timestamp, access::Permit, docker};
+use crate::{Content, Timestamp, access::Permit, data::DataId, docker};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 /// Has `STACK/ID`. The API rejects a change with this header if the lease was lost.
 pub const LEASE_HEADER: &str = "shoal-stack-lease";
@@ -55,6 +55,9 @@ pub struct Beginning {
     pub restores: Option<RevisionNumber>,
     /// The plan has no steps. It needs a revision only if the last one is incomplete.
     pub is_unchanged: bool,
+    /// The volumes that the operator lets the stack share with other stacks.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub shared: BTreeSet<DataId>,
 }
 
 /// The leader removes a job of `compose run` if its client is silent for this time.

@@ -203,6 +203,7 @@ fn description(index: usize) -> NodeDescription {
         copy_sequences: Default::default(),
         knows_binds: true,
         knows_data_ids: true,
+        knows_data_rules: true,
         network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),
         architecture: std::env::consts::ARCH.to_owned(),

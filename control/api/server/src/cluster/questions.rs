@@ -91,6 +91,18 @@ impl Cluster {
         body: Bytes,
         limit: Duration,
     ) -> Result<Bytes, ApiError> {
+        let request =
+            Request::post(path).header(CONTENT_TYPE, "application/json").body(body.into());
+        self.send_to(node, request.map_err(|error| ApiError::bad(error.to_string()))?, limit).await
+    }
+
+    /// The body of one node's response to a request.
+    pub(crate) async fn send_to(
+        &self,
+        node: &Node,
+        request: Request,
+        limit: Duration,
+    ) -> Result<Bytes, ApiError> {
         let unavailable = |why: &str| {
             ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -100,9 +112,6 @@ impl Cluster {
         if node.status.state == NodeState::Down {
             return Err(unavailable("is down"));
         }
-        let request =
-            Request::post(path).header(CONTENT_TYPE, "application/json").body(body.into());
-        let request = request.map_err(|error| ApiError::bad(error.to_string()))?;
         let exchange = async {
             let response = self.forward(node, request).await?;
             let status = response.status();

@@ -42,6 +42,7 @@ mod ui;
 mod unneeded;
 pub(crate) mod volume_archives;
 mod volume_conversions;
+mod volume_deletions;
 mod volume_recovery;
 mod volumes;
 
@@ -89,6 +90,7 @@ pub(crate) fn all(features: Vec<FeatureRoute>) -> Router<ApiContext> {
         .merge(binds::routes())
         .merge(cluster_volumes::routes())
         .merge(volume_conversions::routes())
+        .merge(volume_deletions::routes())
         .merge(volume_recovery::routes())
         .merge(volume_archives::routes())
         .merge(of_features)

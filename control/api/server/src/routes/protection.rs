@@ -1,6 +1,7 @@
 //! Keeps the standby and backup labels that a client's specification lacks.
 use crate::{error::ApiError, params::Params};
 use shoal_decisions::protection::{self, Omission};
+use shoal_labels::VOLUME_COPIES;
 use shoal_model::{State, docker::ServiceSpec};
 use shoal_roles::STACK_LABEL;
 
@@ -37,7 +38,11 @@ pub(super) fn of_rollback(
     previous: ServiceSpec,
 ) -> Vec<String> {
     let mut restored = protection::after_rollback(present, previous.clone());
-    if restored != previous {
+    let is_protection = |name: &&String| *name != VOLUME_COPIES;
+    let mut labels = restored.labels.iter().flatten().filter(|(name, _)| is_protection(name));
+    if labels
+        .any(|(name, value)| previous.labels.as_ref().and_then(|old| old.get(name)) != Some(value))
+    {
         return vec!["the rollback keeps the service's standby and backup labels".to_owned()];
     }
     carry(state, Some(present), &mut restored, Omission::Ends).unwrap_or_default()

@@ -23,8 +23,8 @@ use axum::{
 };
 use serde_json::json;
 use shoal_decisions::{
-    changed_addresses, check_port_addresses, ports_kept, ports_left_out, ports_unreachable,
-    protection::Omission, slow_start_warning,
+    changed_addresses, check_port_addresses, dangers, ports_kept, ports_left_out,
+    ports_unreachable, protection::Omission, slow_start_warning,
 };
 use shoal_images::Reference;
 use shoal_labels::{ALLOW_TO, CANARY_HEADER, CANARY_OF, WATCH};
@@ -98,6 +98,7 @@ async fn create(
     warnings.extend(reserved_name(&spec));
     check_addresses(&ctx, None, &spec)?;
     warnings.extend(ctx.read(|state| protection::carry(state, None, &mut spec, Omission::Keeps))??);
+    warnings.extend(ctx.read(|state| dangers::warnings(state, &spec))?);
     let id = limits.call(&ctx, ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
     Ok(created(json!({ "ID": id, "Warnings": unless_empty(warnings) })))
 }
@@ -359,8 +360,7 @@ async fn update(
         );
         warnings.extend(labels::of_service(&spec, Some(&present))?);
         warnings.extend(scaling_warnings(Some(&present), &spec));
-        warnings
-            .extend(ctx.read(|state| shoal_decisions::empty_replicas_warning(state, &id, &spec))?);
+        warnings.extend(ctx.read(|state| dangers::warnings(state, &spec))?);
         warnings.extend(unverified(&present, &spec));
         warnings.extend(first_list(&present, &spec));
         check_addresses(&ctx, Some(&id), &spec)?;

@@ -4,7 +4,7 @@ use crate::{
     Replicas, Service,
     groups::{bound_directory, local_volume},
 };
-use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, word};
+use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, LabelMap as _, VOLUME_COPIES, VolumeCopies, word};
 use shoal_model::docker::MountType;
 
 impl Planner<'_> {
@@ -37,6 +37,15 @@ impl Planner<'_> {
         self.change(service).labels.extend(owner.map(|owner| (ANONYMOUS_OF, owner.clone())));
     }
 
+    /// The managers decide whether the volumes already have separate copies.
+    pub(super) fn label_copies(&mut self, service: &Service) {
+        if self.facts.survey.is_enforced && self.facts.stack.asks_for_one_copy(service) {
+            self.change(service)
+                .labels
+                .insert(VOLUME_COPIES, VolumeCopies::One.as_str().to_owned());
+        }
+    }
+
     /// Neither Docker nor Shoal creates the directory of such a volume.
     pub(super) fn warn_of_missing_directories(&mut self, service: &Service) {
         let survey = self.facts.survey;
@@ -58,15 +67,21 @@ impl Planner<'_> {
     }
 
     pub(super) fn warn_of_separate_volumes(&mut self, service: &Service) {
+        let survey = self.facts.survey;
+        // If such volumes have separate copies anyway, the manager says so.
+        let is_shared = survey.with_one_copy.contains(&service.name)
+            || survey.is_enforced && self.facts.stack.asks_for_one_copy(service);
         let is_spread = service.replicas == Replicas::Several
             && !self.homes.contains_key(&*service.name)
+            && !is_shared
+            && service.labels.text(VOLUME_COPIES).is_none()
             && self.facts.survey.suitable([&*service.name]).len() > 1;
         let written =
             service.mounts().iter().filter(|mount| is_spread && mount.read_only != Some(true));
         for volume in written.filter(|it| bound_directory(it).is_none()).filter_map(local_volume) {
             let text = format!(
-                "{}: replicas on different nodes do not share the volume {volume}; use a placement \
-                 constraint or a network file system if they must",
+                "{}: replicas on different nodes do not share the volume {volume}; if they must, \
+                 add {VOLUME_COPIES}=one to deploy.labels",
                 service.name
             );
             self.plan.notes.push(Note { weight: Weight::Warning, text });

@@ -170,7 +170,8 @@ impl<'a> Guard<'a> {
             (!traces.adopted.contains(&**project)).then_some(trace)
         };
         // A stack that is named after the project may run beside this one.
-        if name != own && facts.claims.distinct.at(&name).any(|claim| claim.is_in_use) {
+        let is_in_use = facts.claims.distinct.at(&name).any(|claim| claim.is_in_use);
+        if name != own && (is_in_use || facts.survey.foreign.contains(name.as_str())) {
             return None;
         }
         let nodes = facts.volume_nodes(&name);

@@ -5,7 +5,7 @@ use crate::{
     content::Content,
     groups::{bound_directory, is_disposable, local_volume},
     objection::quoted,
-    past::Former,
+    past::{Former, software},
     stack::joined,
 };
 use shoal_files::{PathKind, PathReport};
@@ -39,10 +39,12 @@ impl Guard<'_> {
                 Some(own) if relative.is_none_or(|relative| relative.is_running) => {
                     self.compare(used, own)
                 }
-                None if relative.is_none() => first.push(used),
+                None if relative.is_none() => {
+                    self.mention_namesake(used);
+                    first.push(used);
+                }
                 _ => {}
             }
-            self.check_spread(used);
         }
         for used in &unnamed {
             let former = lineage.named_predecessor(used);
@@ -262,7 +264,11 @@ impl Guard<'_> {
                 None => format!("a volume with `name: {volume}`"),
             },
         };
-        Remedy::step(MOUNT_AGAIN, format!("# in {}, mount {source} at {target}", service.name))
+        let step = format!("# in {}, mount {source} at {target}", service.name);
+        // The rule about a second stack cannot tell a new name from a staging copy.
+        let is_foreign = matches!(old.data, DataId::Volume(_)) && !old.service.starts_with(&prefix);
+        let flag = is_foreign.then(|| format!("--share-data {}", old.data.quoted()));
+        Remedy { flag, ..Remedy::step(MOUNT_AGAIN, step) }
     }
 
     /// The directory of a service was moved, but not to where this checkout expects it.
@@ -337,6 +343,28 @@ impl Guard<'_> {
         }
     }
 
+    /// Nothing shows that the other stack is this project, so its data is never offered.
+    fn mention_namesake(&mut self, used: &Use<'_>) {
+        let facts = self.facts;
+        let Use { service, record, .. } = used;
+        let own = software(&facts.stack.name, &service.image);
+        let namesake = facts.survey.namesakes.iter().find(|past| {
+            past.record.is_writable
+                && past.record.target == record.target
+                && past.record.source == record.source
+                && past.record.data != record.data
+                && past.software() == own
+        });
+        if let Some(past) = namesake.filter(|_| service.deployed.is_none() && self.is_new(record)) {
+            let text = format!(
+                "{} starts with empty storage at {}. The removed stack {} was deployed from another \
+                 directory, so its data is not used",
+                record.service, record.target, past.stack
+            );
+            self.note(Weight::Warning, text);
+        }
+    }
+
     /// An anonymous volume or a tmpfs takes the place of named data.
     fn check_unnamed(&mut self, used: &Use<'_>, former: &Former<'_>) {
         let old = &former.record;
@@ -353,42 +381,6 @@ impl Guard<'_> {
                 vec![self.mount_again(used.service, target, old), Remedy::leave(&old.data)];
             self.object(Rule::LeftData, danger, remedies);
         }
-    }
-
-    /// Further replicas would each create their own volume on other nodes.
-    fn check_spread(&mut self, used: &Use<'_>) {
-        let facts = self.facts;
-        let Use { service, record, mount } = used;
-        let is_growing = service.replicas == Replicas::Several
-            && service
-                .deployed
-                .as_ref()
-                .is_none_or(|deployed| deployed.replicas == Replicas::Single);
-        let is_local = matches!(record.data, DataId::Volume(_)) && local_volume(mount).is_some();
-        if !is_growing || !is_local || !record.is_writable || record.nodes.len() != 1 {
-            return;
-        }
-        let others = &facts.survey.suitable([&*service.name]) - &record.nodes;
-        let stays = others.is_empty() || self.homes.contains_key(&*service.name);
-        if stays || self.may_leave(record) || !facts.content_of(record).may_exist() {
-            return;
-        }
-        let danger = format!(
-            "replicas of {} on {} would get an empty volume at {}, while the data is in {}",
-            service.name,
-            facts.survey.hostnames(&others),
-            record.target,
-            facts.place_of(record)
-        );
-        let host = facts.survey.hostnames(&record.nodes);
-        let step = format!(
-            "# in {}, add node.hostname=={host} to deploy.placement.constraints",
-            service.name
-        );
-        let together = Remedy::step("To run all replicas beside the data, edit the file", step);
-        let apart =
-            Remedy { intention: "To give each node its own volume", ..Remedy::leave(&record.data) };
-        self.object(Rule::LeftData, danger, vec![together, apart]);
     }
 }
 

@@ -67,7 +67,7 @@ impl<'a> Guard<'a> {
                 return None;
             }
             for project in [stack.name.as_str(), stack.project.as_str()] {
-                if let Some(what) = named_after(project, stack, report) {
+                if let Some(what) = named_after(project, stack, report, &facts.survey.foreign) {
                     found = Some(leftover(project, what));
                 }
             }
@@ -125,9 +125,16 @@ impl<'a> Guard<'a> {
 }
 
 /// An object that Compose has named or labelled after the project.
-fn named_after(project: &str, stack: &Stack, report: &EngineReport) -> Option<String> {
+fn named_after(
+    project: &str,
+    stack: &Stack,
+    report: &EngineReport,
+    foreign: &BTreeSet<DataId>,
+) -> Option<String> {
     let prefix = format!("{project}_");
-    if let Some(volume) = report.volumes.iter().find(|volume| volume.name.starts_with(&prefix)) {
+    let mut volumes =
+        report.volumes.iter().filter(|volume| !foreign.contains(volume.name.as_str()));
+    if let Some(volume) = volumes.find(|volume| volume.name.starts_with(&prefix)) {
         return Some(format!("its volume {}", volume.name));
     }
     let own = format!("{}_", stack.name);

@@ -1,7 +1,7 @@
 //! Finds a new service's mounts in the stack that was last deployed from the same project.
 //!
-//! Unrelated projects often have one name, such as `app`. So a stack only counts if a mount has the
-//! same target, and the same service, source or software.
+//! The survey lists only stacks with evidence of that. A directory may have held another project
+//! since, so a mount must also have the same target, and the same service, source or software.
 use super::Use;
 use crate::{PastMount, past::software, storage::Facts};
 use shoal_model::{data::DataId, stacks::MountRecord};

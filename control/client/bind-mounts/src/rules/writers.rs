@@ -12,6 +12,7 @@ use crate::{
 use shoal_files::PathKind;
 use shoal_model::{
     binds::is_system_path,
+    data::DangerKind,
     engines::{Container, Engine},
 };
 use std::collections::{HashMap, HashSet};
@@ -120,8 +121,20 @@ impl<'a> Guard<'a> {
         writers
     }
 
-    fn may_share(&self, used: &Use<'_>) -> bool {
+    pub(super) fn may_share(&self, used: &Use<'_>) -> bool {
         self.is_named(&self.facts.allowed.share, &used.record)
+    }
+
+    /// Whether the managers say that this stack runs the mount's program on its host path.
+    fn runs_same_program(&self, used: &Use<'_>, other: &str) -> bool {
+        let record = &used.record;
+        let twin = DangerKind::SameProgram { stack: other.to_owned(), is_removed: false };
+        record.data.host_path().is_some()
+            && self.facts.survey.dangers.iter().any(|danger| {
+                danger.kind == twin
+                    && danger.service == record.service
+                    && danger.data == record.data
+            })
     }
 
     /// Whether both would write the same files, and probably by mistake.
@@ -139,13 +152,8 @@ impl<'a> Guard<'a> {
             Writer::Orphan(former) => {
                 record.data.abilities().has_cluster_wide_name || is_near(&former.record.nodes)
             }
-            Writer::Neighbour(Neighbour { record: other, is_same_project, .. }) => {
-                let is_external = facts
-                    .stack
-                    .volumes
-                    .get(record.data.as_str())
-                    .is_some_and(|volume| volume.is_external);
-                let is_twin = *is_same_project && !is_external && other.target == record.target;
+            Writer::Neighbour(Neighbour { record: other, stack, .. }) => {
+                let is_twin = self.runs_same_program(used, stack);
                 // `../common` is outside the project, and exists to be shared.
                 let is_private = used.is_of_project() && !record.source.starts_with("..");
                 other.data == record.data && is_near(&other.nodes) && (is_private || is_twin)
@@ -168,6 +176,11 @@ impl<'a> Guard<'a> {
                 format!("the orphaned service {}", former.record.service)
             }
             Writer::Neighbour(neighbour) => {
+                let step = format!(
+                    "# mount a named volume or another path at {}, or deploy from another directory",
+                    record.target
+                );
+                remedies.push(Remedy::step("To give this stack its own data", step));
                 let step = format!("shoal stack rm --detach=false {}", quoted(&neighbour.stack));
                 remedies
                     .push(Remedy::step("If this stack replaces the other (its data stays)", step));

@@ -1,10 +1,16 @@
 //! Reads from the cluster's state which data a stack has had, and who else writes it.
 use super::{Neighbour, NodeId, Owner, PastMount, Survey, SurveyRequest};
-use crate::{Deployed, PathMap, past::records_of};
+use crate::{
+    Deployed, PathMap,
+    past::records_of,
+    stack::{by_target, target_of},
+};
 use shoal_labels::{CRONJOB_SCHEDULE, SCHEDULE};
 use shoal_model::{
     Mode, RecordError, Service, State, TaskState,
-    data::{AnonymousOwner, CONVERSIONS, DataId, FORMER_OWNERS},
+    binds::mounts_of,
+    data::{AnonymousOwner, CONVERSIONS, Danger, DangerKind, DataId, FORMER_OWNERS},
+    docker::{MountType, ServiceSpec},
     protection::PROTECTIONS,
     stack_in,
     stacks::{history, of_project, running_stacks, services_of},
@@ -21,8 +27,21 @@ impl Survey {
     ) -> Result<Survey, RecordError> {
         let mut survey = Survey::default();
         let mut relatives = BTreeSet::from([request.stack.clone()]);
+        let running = running_stacks(state);
         let sees_stack = |stack: &str| sees(&format!("{stack}_service"));
         for (stack, mut stored) in of_project(state, &request.project) {
+            let mut origins = stored.revisions.iter().map(|revision| &revision.origin);
+            let is_related = request
+                .origin
+                .as_ref()
+                .is_none_or(|own| origins.any(|origin| own.continues(origin)));
+            if !is_related && stack != request.stack {
+                tracing::debug!(stack, "another project only has the same name");
+                if !running.contains(stack) && sees_stack(stack) {
+                    survey.namesakes.extend(last_mounts(state, stack)?);
+                }
+                continue;
+            }
             relatives.insert(stack.to_owned());
             if sees_stack(stack) {
                 stored.companions.retain(|other| sees_stack(other));
@@ -32,7 +51,6 @@ impl Survey {
         let mut stacks = BTreeSet::from_iter(relatives.iter().map(String::as_str));
         stacks.retain(|stack| !survey.are_companions(stack, &request.stack));
         let mut last_images = BTreeMap::new();
-        let running = running_stacks(state);
         for stack in &stacks {
             let is_own = *stack == request.stack;
             let mut seen = BTreeSet::new();
@@ -62,11 +80,61 @@ impl Survey {
         let anonymous = survey.owners.iter().flat_map(|owner| &owner.volumes);
         earlier.chain(anonymous).for_each(|data| request.add(data));
         survey.add_conversions(state, request);
+        if request.is_rollback {
+            request.specs.iter_mut().for_each(|spec| survey.mount_present_volumes(state, spec));
+        }
         let known = request.data();
         survey.protections = PROTECTIONS.values(state);
         survey.protections.retain(|record| known.has(&record.volume) && sees(&record.service));
         survey.add_neighbours(state, request, &relatives, sees);
         Ok(survey)
+    }
+
+    /// Adds what the managers' rules say. `users` are the other stacks of each volume.
+    pub fn add_dangers(
+        &mut self,
+        request: &mut SurveyRequest,
+        mut dangers: Vec<Danger>,
+        mut users: BTreeMap<DataId, BTreeSet<String>>,
+        sees: &dyn Fn(&str) -> bool,
+    ) {
+        let known = request.data();
+        dangers.retain(|danger| {
+            let is_visible = match &danger.kind {
+                DangerKind::SameProgram { stack, .. } => sees(&format!("{stack}_service")),
+                // It names a service that the client may not see.
+                DangerKind::Shared => sees(""),
+                _ => true,
+            };
+            is_visible && known.has(&danger.data)
+        });
+        // An empty volume endangers nothing, and only its node can tell.
+        request.wants_engines |= !dangers.is_empty();
+        self.dangers = dangers;
+        let prefix = format!("{}_", request.project);
+        users.retain(|volume, _| volume.starts_with(&prefix));
+        self.foreign = users.into_keys().filter(|_| sees(&format!("{prefix}service"))).collect();
+    }
+
+    /// A rollback keeps today's data, so the rules have to be asked about that.
+    fn mount_present_volumes(&self, state: &State, spec: &mut ServiceSpec) {
+        let present = spec.name.as_deref().and_then(|name| state.service_named(name));
+        let present = present.and_then(|service| service.spec.task_template.as_ref());
+        let present = by_target(present.map_or(&[], mounts_of));
+        let containers = spec.task_template.iter_mut().flat_map(|task| &mut task.container_spec);
+        for mount in containers.flat_map(|container| &mut container.mounts).flatten() {
+            let Some(mut data) = DataId::of_mount(mount) else { continue };
+            for conversion in &self.conversions {
+                if conversion.source == data {
+                    data = conversion.volume.clone();
+                }
+            }
+            let deployed = present.get(target_of(mount)).and_then(|mount| DataId::of_mount(mount));
+            if let DataId::Volume(name) = deployed.unwrap_or(data) {
+                mount.typ = Some(MountType::VOLUME);
+                mount.source = Some(name);
+            }
+        }
     }
 
     fn add_owners(
@@ -171,6 +239,20 @@ impl Survey {
         let idle = own.filter(|service| sees(service.name()) && !may_write(state, service));
         self.idle = idle.map(|service| service.name().to_owned()).collect();
     }
+}
+
+/// The mounts of a removed stack's last revision.
+fn last_mounts(state: &State, stack: &str) -> Result<Vec<PastMount>, RecordError> {
+    let Some(last) = history(state, stack)?.pop() else { return Ok(Vec::new()) };
+    let mounts = last.content.mounts.into_iter().map(|record| PastMount {
+        stack: stack.to_owned(),
+        is_running: false,
+        started: last.started,
+        age: 1,
+        image: last.content.programs.get(&record.service).cloned(),
+        record,
+    });
+    Ok(mounts.collect())
 }
 
 /// Whether the service has a task that has not ended, or is going to get one.

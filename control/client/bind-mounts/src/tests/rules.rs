@@ -151,7 +151,8 @@ fn another_stack_may_share_an_absolute_path_but_no_project_path() {
     case.service("shop_db", &["/srv/shop/data:/d"]);
     case.plan().unwrap();
     case.service("shop_web", &["./data:/d"]);
-    case.advises("shoal stack rm --detach=false old");
+    case.advises("# mount a named volume or another path at /d");
+    assert!(case.refusal().contains("shoal stack rm --detach=false old"));
 }
 
 #[test]

@@ -54,8 +54,18 @@ fn standby(pair: &StandbyStatus) -> String {
 
 pub(crate) async fn choose(client: &Client, volume: &str, node: &str) -> CliResult<()> {
     let path = format!("{PATH}/{}/use?node={}", escape(volume), escape(node));
+    let mut in_use = super::volume_copies::all(client, false).await?;
     let answer: Value = client.ask(&path).await?;
-    println!("The current copy of {volume} is the one on {}.", at(&answer, "/Node"));
+    let chosen = at(&answer, "/Node");
+    println!("The current copy of {volume} is the one on {chosen}.");
+    in_use.retain(|copy| copy.name == volume && copy.state == "local" && !copy.services.is_empty());
+    for copy in in_use.iter().filter(|copy| copy.node != chosen) {
+        eprintln!(
+            "WARNING: tasks have used a separate copy on {0}, whose files are not merged. To add them: \
+             `shoal volume backup --node {0} {volume} | shoal compose cp -a --index 1 - SERVICE:PATH`",
+            copy.node
+        );
+    }
     Ok(())
 }
 

@@ -11,6 +11,7 @@ mod history;
 mod images;
 mod lease;
 mod logs;
+mod marks;
 mod output;
 mod reading;
 mod rollback;

@@ -130,7 +130,7 @@ fn more_replicas_are_a_warning_only_if_they_may_lack_the_data() {
         run(&mut world);
         let before = world.state.clone();
         world.scale("db", 3);
-        empty_replicas_warning(&before, "svc-db", &world.of("db").spec).is_some()
+        !dangers::warnings(&before, &world.of("db").spec).is_empty()
     };
     assert!(warns(volume("rows"), None));
     assert!(warns(bind("/srv/data"), None));

@@ -229,6 +229,7 @@ fn check_against_others(
     shoal_decisions::standby::check_labels(state, spec).map_err(invalid)?;
     shoal_decisions::backups::check_labels(state, spec).map_err(invalid)?;
     shoal_decisions::anonymous::check_handover(state, id, spec).map_err(invalid)?;
+    shoal_decisions::dangers::check(state, spec).map_err(invalid)?;
     check_dependencies(state, spec)
 }
 

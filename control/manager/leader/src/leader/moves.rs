@@ -13,11 +13,12 @@ use crate::{
 use mover::Mover;
 use parking_lot::Mutex;
 use shoal_common::spawn;
-use shoal_decisions::{conversion, course::MoveKey, moves};
+use shoal_decisions::{conversion, course::MoveKey, deletion, moves};
 use shoal_identity::{Dialer, NodeCertificate};
 use shoal_model::{
     Change, ControlError, ErrorKind, MovePhase, MoveStatus, Node, Object, State, VolumeCall,
-    VolumeMove, data::ConversionStep,
+    VolumeMove,
+    data::{ConversionStep, DeletionRequest},
 };
 use shoal_rpc::{VolumeDiscard, volumes_client::VolumesClient};
 use shoal_store::Store;
@@ -99,6 +100,7 @@ impl Moves {
                 .await?;
             }
             VolumeCall::Convert(step) => return self.convert(&step).await,
+            VolumeCall::Release(request) => return self.release(&request).await,
             VolumeCall::Cancel(volume) => self.cancel(&volume).await?,
             VolumeCall::RemoveCopy { volume, node } => self.remove_copy(&volume, &node).await?,
         }
@@ -107,6 +109,17 @@ impl Moves {
             .read(|state| all(state).map(|(n, one)| self.status(state, n, one)).collect());
         self.called.notify_one();
         serde_json::to_string(&list).map_err(|error| refuse(ErrorKind::Unknown, error))
+    }
+
+    async fn release(&self, request: &DeletionRequest) -> Result<String, ControlError> {
+        let mut deletions = Vec::new();
+        edit::step(&self.store, |state| {
+            let verdict = deletion::decide(state, request).map_err(|error| error.to_string())?;
+            deletions = verdict.deletions;
+            Ok(verdict.changes)
+        })
+        .await?;
+        serde_json::to_string(&deletions).map_err(|error| refuse(ErrorKind::Unknown, error))
     }
 
     async fn convert(&self, step: &ConversionStep) -> Result<String, ControlError> {

@@ -33,6 +33,7 @@ const ADMIN: [(&str, &str); 5] = [
          /shoal/node-binds/path-preview /shoal/node-binds/seed-settle \
          /shoal/binds/takeover /shoal/node-binds/takeover /shoal/node-binds/engines \
          /shoal/binds/keep /shoal/node-binds/keep /shoal/node-binds/report /shoal/node-binds/seed-preview \
+         /shoal/volume-deletions \
          /shoal/tokens /shoal/volume-conversions /shoal/node-conversions /shoal/volume-moves/{}",
     ),
     ("PUT", "/volumes/{*} /shoal/volumes/{}/archive /shoal/volumes/{}/trial/archive"),

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde_json::json;
 use shoal_bind_mounts::{Claim, NodeId, NodeSurvey, ServiceSurvey, Survey, SurveyRequest};
+use shoal_decisions::{dangers, usage};
 use shoal_files::{PathKind, PathReport};
 use shoal_model::{
     Availability, Node, NodeState, RecordError, Service, State, TaskState, VolumeClaim,
@@ -179,6 +180,11 @@ fn of_state(
     }
     let sees = |service: &str| scope.is_none_or(|scope| scope.has_service_named(service));
     let mut survey = Survey::of_history(state, request, &sees)?;
+    let forecast = dangers::forecast(state, &request.visible_specs(&sees))?;
+    let others = usage::of_other_stacks(state, &request.stack)?;
+    survey.is_enforced = forecast.is_enforced;
+    survey.with_one_copy = forecast.with_one_copy;
+    survey.add_dangers(request, forecast.dangers, others, &sees);
     let prefix = format!("{}_", request.stack);
     let wanted = request.data();
     let concerns = |name: &str, service: &str| {

@@ -5,7 +5,7 @@ use super::{
     deployment::Deployment,
     facts,
     images::{self, MissingImages},
-    label, takeover,
+    label, marks, takeover,
 };
 use crate::{
     args::{ResolveImage, StackDeploy, StackRollout},
@@ -13,7 +13,7 @@ use crate::{
     error::CliResult,
 };
 use shoal_files::FileIdentity;
-use shoal_model::{docker::Platform, stacks::Origin};
+use shoal_model::docker::Platform;
 use shoal_stack_plan::{OneOff, Request, Resolve, Spec as _, StoredFile};
 use shoal_stackfile::TypedStack;
 use std::{collections::BTreeSet, env, fs};
@@ -90,14 +90,11 @@ async fn deploy(
         }
     }
     let directory = shoal_common::clean_path(&project.directory().to_string_lossy());
-    let origin = Origin {
-        project: stack.compose_name.clone(),
-        machine: machine(),
-        directory: directory.clone(),
-    };
     let mut request = deployment.with_flags(Request {
+        marks: marks::of(project.directory(), &stack.compose_name),
+        is_compose: choices.missing_images.is_some(),
         stack,
-        machine: origin.machine.clone(),
+        machine: machine(),
         directory,
         identity: FileIdentity::of(project.directory()),
         resolve: match args.resolve_image {
@@ -119,6 +116,7 @@ async fn deploy(
     if let Some(name) = args.take_over.clone() {
         takeover::prepare(deployment, name, &project, &mut request, &cluster).await?;
     }
+    let origin = request.origin();
     let prepared = deployment.prepare(request, cluster).await?;
     if !deferred.is_empty() {
         let built = images.iter().filter(|(service, _)| deferred.contains_key(*service));
@@ -145,14 +143,14 @@ pub(crate) async fn of_bundle(
         let cluster = facts::objects(&deployment).await?;
         secrets(&mut stack, &cluster.files)?;
         // No path lies within the file, so all bind mounts are paths of the nodes.
-        let origin = Origin { project: name.clone(), machine: machine(), directory: path };
         let request = deployment.with_flags(Request {
             stack,
-            machine: origin.machine.clone(),
-            directory: origin.directory.clone(),
+            machine: machine(),
+            directory: path,
             is_bundle: true,
             ..Request::default()
         });
+        let origin = request.origin();
         let prepared = deployment.prepare(request, cluster).await?;
         deployment.carry_out(&prepared, origin).await
     });

@@ -86,10 +86,13 @@ impl<'a> Deployment<'a> {
             self.flags.data.clone();
         let consents = Consents { leave_data, share_data, keep_files, delete_files };
         let words = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+        let words = Vec::from_iter(words);
+        let end = if request.run.is_some() { end_of_run_flags(&words) } else { words.len() };
         Request {
             prune: self.flags.prune,
             consents,
-            command: format!("shoal {}", shell_words::join(words)),
+            command: format!("shoal {}", shell_words::join(&words[..end])),
+            arguments: shell_words::join(&words[end..]),
             ..request
         }
     }
@@ -147,6 +150,10 @@ impl<'a> Deployment<'a> {
             merged(plan.messages.notes.iter()).iter().for_each(|note| self.output.note(note));
             binds::explain(self, &plan.data);
         }
+        // Otherwise the deployment ends with these as its error.
+        if self.flags.detach && !self.awaits_start {
+            plan.data.blocked.values().for_each(|reason| self.output.warn(reason));
+        }
         plan.messages.changes.iter().for_each(|change| self.output.note(change));
         let unsent = plan
             .services
@@ -179,12 +186,14 @@ impl<'a> Deployment<'a> {
             content: plan.content(),
             restores: request.rollback.as_ref().map(|target| target.number),
             is_unchanged: plan.is_unchanged(cluster),
+            shared: plan.data.shared.clone(),
         };
         if plan.needs_revision(request) {
             lease.begin(&beginning).await?;
         }
         self.history = lease.history().clone();
         if plan.is_repetition(request, cluster)
+            && plan.data.blocked.is_empty()
             && plan.services.iter().all(|service| service.action == Action::Keep)
         {
             self.lists_unchanged = false;
@@ -239,6 +248,14 @@ impl<'a> Deployment<'a> {
         self.output.finish();
         result.map_err(with_remedy)
     }
+}
+
+/// All words after the service's name belong to its command, so a flag has to follow `run` directly.
+fn end_of_run_flags(words: &[String]) -> usize {
+    const WITH_NAME: [&str; 3] = ["-p", "--project-name", "--profile"];
+    let mut pairs = words.windows(2);
+    let before = pairs.position(|pair| pair[1] == "run" && !WITH_NAME.contains(&pair[0].as_str()));
+    before.map_or(words.len(), |index| index + 2)
 }
 
 fn with_remedy(error: CliError) -> CliError {

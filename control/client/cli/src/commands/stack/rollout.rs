@@ -159,7 +159,11 @@ impl Rollout<'_> {
                     .await?;
             }
             self.pending.remove(name);
-            self.sent.insert(&service.key, Standing::new(service.has_to_end));
+            let standing = match self.prepared.plan.data.blocked.get(name) {
+                Some(reason) => Standing::blocked(reason),
+                None => Standing::new(service.has_to_end),
+            };
+            self.sent.insert(&service.key, standing);
             // The last poll still describes it, so a chain of unchanged services needs no further one.
             if service.action == Action::Keep {
                 self.observe(service)?;

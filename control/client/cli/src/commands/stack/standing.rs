@@ -56,6 +56,11 @@ impl Standing {
         Standing { has_to_end, ..Standing::default() }
     }
 
+    /// A service whose tasks cannot start until the user acts, so that waiting is pointless.
+    pub(super) fn blocked(reason: &str) -> Standing {
+        Standing { stage: Stage::Failed, text: reason.to_owned(), ..Standing::default() }
+    }
+
     pub(super) fn is_settled(&self) -> bool {
         matches!(self.stage, Stage::Stable | Stage::Completed | Stage::Failed)
     }

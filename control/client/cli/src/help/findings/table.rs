@@ -496,9 +496,9 @@ entries! {
         }
         VolumeSplit {
             meaning: "Tasks on different nodes use different copies of one volume.",
-            fix: "Choose the right copy with `shoal volume use VOLUME NODE`. If each node should \
-                have its own, use different names or the label `{DISPOSABLE}=true`.",
-            guide: "data/volumes.md#which-tasks-stay",
+            fix: "Merge the files, and choose that copy with `shoal volume use VOLUME NODE`. If each \
+                node should have its own, use different names or the label `{DISPOSABLE}=true`.",
+            guide: "data/volumes.md#merge-separate-copies",
         }
         VolumeDisputed {
             meaning: "A node has a newer copy of a volume than the cluster knows about, usually \
@@ -514,8 +514,10 @@ entries! {
             guide: "data/volumes.md#move-a-database-to-another-node",
         }
         SecondWriter {
-            meaning: "An orphaned service or a standalone container writes the same data as a task.",
-            fix: "Remove the service, or stop the container. Two database servers corrupt their data.",
+            meaning: "An orphaned service, another stack or a standalone container writes the same \
+                data as a task.",
+            fix: "Remove the service, give the stack its own volume, or stop the container. Two \
+                database servers corrupt their data.",
             guide: "start/migrate-from-compose.md#everyday-commands",
         }
         BindNotKept {

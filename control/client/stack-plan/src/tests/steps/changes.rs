@@ -62,7 +62,10 @@ fn a_change_from_another_place_names_where_the_last_revision_came_from() {
         settled(&request, &cluster, &[("web", preview)]).messages.changes.concat()
     };
     assert!(said("node1", "/shop", changes(&["Env"])).contains("another place: laptop:/shop."));
-    assert!(said("laptop", "/old", changes(&["Env"])).ends_with("comes from laptop:/old"));
+    assert!(
+        said("laptop", "/old", changes(&["Env"]))
+            .contains("comes from laptop:/old. If this is another project")
+    );
     assert_eq!(said("laptop", "/shop", changes(&["Env"])), "");
     assert_eq!(said("node1", "/shop", Preview::default()), "");
 }

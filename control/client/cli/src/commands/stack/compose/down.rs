@@ -85,7 +85,7 @@ async fn remove(target: &Target<'_>, client: &Client, args: &ComposeDown) -> Cli
         ));
     }
     match doomed {
-        Some(doomed) => doomed.delete(target, &staying).await,
+        Some(doomed) => doomed.delete(target).await,
         None => Ok(()),
     }
 }

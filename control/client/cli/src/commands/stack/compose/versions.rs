@@ -9,6 +9,7 @@ use serde_json::Value;
 /// Earlier nodes start a run before its client has attached, and their policies do not admit it.
 /// Earlier managers neither remove an abandoned run nor tell which volumes are protected.
 const FIRST_RELEASE: [u32; 2] = [0, 6];
+const DELETING_RELEASE: [u32; 2] = [0, 7];
 
 /// Call this before `command` changes anything.
 pub(super) async fn require_upgraded(client: &Client, command: &str) -> CliResult<()> {
@@ -22,14 +23,33 @@ pub(super) async fn require_upgraded(client: &Client, command: &str) -> CliResul
     )))
 }
 
+/// Earlier managers do not know which stacks have used a volume, so they could not refuse to delete it.
+pub(super) async fn require_deleting_managers(client: &Client) -> CliResult<()> {
+    require_upgraded(client, "down --volumes").await?;
+    let nodes: Vec<Value> = client.get("/nodes").await?;
+    let mut managers = nodes.iter().filter(|node| at(node, "/Spec/Role") == "manager");
+    let Some(node) = managers.find(|node| is_before(node, DELETING_RELEASE)) else { return Ok(()) };
+    let [major, minor] = DELETING_RELEASE;
+    Err(CliError::usage(format!(
+        "`shoal compose down --volumes` needs Shoal {major}.{minor} on all managers, but {} \
+         has {}: upgrade it",
+        at(node, "/Description/Hostname"),
+        version(node)
+    )))
+}
+
 fn version(node: &Value) -> &str {
     at(node, "/Description/Engine/EngineVersion")
 }
 
 /// A node that is down takes no part, and a version that cannot be read counts as an old one.
 fn is_outdated(node: &Value) -> bool {
+    is_before(node, FIRST_RELEASE)
+}
+
+fn is_before(node: &Value, release: [u32; 2]) -> bool {
     let numbers = version(node).split('.').map_while(|number| number.parse::<u32>().ok());
-    at(node, "/Status/State") == "ready" && numbers.lt(FIRST_RELEASE)
+    at(node, "/Status/State") == "ready" && numbers.lt(release)
 }
 
 #[cfg(test)]

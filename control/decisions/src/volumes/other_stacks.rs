@@ -1,0 +1,183 @@
+//! A second stack must not start the same program on a stack's data, unless that is asked for.
+use super::{
+    Constraints, mounts,
+    programs::Program,
+    usage::{self, StackMount, Usage},
+};
+use crate::diagnosis::finding;
+use shoal_model::{
+    Fault, Finding, RecordError, Service, Severity, State, TaskState,
+    binds::is_system_path,
+    data::{Danger, DangerKind, DataId},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+const REMEDY: &str = "give each stack's volume its own name in the file, or declare the volume as \
+    external if both may write it";
+
+/// Who uses each piece of data, or has used it.
+pub(super) struct OtherStacks<'a> {
+    state: &'a State,
+    mounts: BTreeMap<DataId, Vec<StackMount<'a>>>,
+    usages: BTreeMap<DataId, Usage>,
+}
+
+impl<'a> OtherStacks<'a> {
+    pub(super) fn of(state: &'a State) -> Result<OtherStacks<'a>, RecordError> {
+        Ok(OtherStacks { state, mounts: usage::mounts_by_data(state), usages: usage::all(state)? })
+    }
+
+    /// At most one for each of the service's mounts.
+    pub(super) fn dangers(&self, wanted: &Service) -> Vec<Danger> {
+        if mounts::is_stopped(wanted) {
+            return Vec::new();
+        }
+        let mounts = StackMount::all(wanted).into_iter().filter(is_guarded);
+        let written = mounts.filter(|mount| mount.mount.read_only != Some(true));
+        let dangers = written.filter_map(|mount| {
+            let program = Program::of(mount.stack, &wanted.spec, mount.mount);
+            let danger = self.danger(&mount, &program)?;
+            tracing::debug!(?danger, "another stack uses a service's data");
+            Some(danger)
+        });
+        dangers.collect()
+    }
+
+    fn danger(&self, wanted: &StackMount<'_>, program: &Program) -> Option<Danger> {
+        let data = &wanted.data;
+        let live = self.mounts.get(data).map_or(&[][..], Vec::as_slice);
+        // A job of `compose run` has its own command, such as a migration, but its service's data.
+        let is_run = wanted.service.run_of().is_some();
+        let is_same = |other: &Program| other == program || is_run && other.has_image_of(program);
+        let runs_it = |mount: &StackMount<'_>| mount.writer().as_ref().is_some_and(is_same);
+        // Sharing that exists continues, also through a change of the image.
+        let exists = live.iter().any(|mount| {
+            mount.stack == wanted.stack
+                && (runs_it(mount)
+                    || mount.service.id == wanted.service.id && mount.writer().is_some())
+        });
+        if exists {
+            return None;
+        }
+        let recorded = self.usages.get(data).map(|usage| &usage.stacks);
+        let own = recorded.and_then(|stacks| stacks.get(wanted.stack));
+        let has_run_it = own.is_some_and(|own| own.programs.iter().any(is_same));
+        let is_known = |stack: &str| {
+            let theirs = recorded.and_then(|stacks| stacks.get(stack));
+            own.is_some_and(|own| own.has_consent || has_run_it && own.beside.contains(stack))
+                || has_run_it && theirs.is_some_and(|theirs| theirs.beside.contains(wanted.stack))
+        };
+        let mut others = Vec::from_iter(live.iter().filter(|other| {
+            other.stack != wanted.stack
+                && other.writer().is_some()
+                && !other.is_external()
+                && !is_known(other.stack)
+                && self.can_meet(wanted, other.service)
+        }));
+        others.sort_by_key(|other| !runs_it(other));
+        let name = wanted.service.name();
+        let found = |kind, what| Danger {
+            service: name.to_owned(),
+            data: data.clone(),
+            nodes: BTreeSet::new(),
+            kind,
+            what,
+            remedy: REMEDY.to_owned(),
+        };
+        if let Some(other) = others.first().filter(|other| runs_it(other)) {
+            let what = format!(
+                "{name} would be a second writer of {data}, on which {} runs the same program",
+                other.service.name()
+            );
+            let stack = other.stack.to_owned();
+            return Some(found(DangerKind::SameProgram { stack, is_removed: false }, what));
+        }
+        let mut removed = recorded.into_iter().flatten().filter(|(stack, used)| {
+            *stack != wanted.stack && !used.is_external && used.programs.iter().any(is_same)
+        });
+        let is_new = !has_run_it && own.is_none_or(|own| !own.has_consent);
+        if let Some((stack, _)) = removed.next().filter(|_| is_new && self.can_reach(wanted)) {
+            let what = format!(
+                "{name} would write {data}, which has the data of the stack {stack} for the same program"
+            );
+            let stack = stack.clone();
+            return Some(found(DangerKind::SameProgram { stack, is_removed: true }, what));
+        }
+        let other = others.first().filter(|_| data.host_path().is_none())?;
+        let what = format!(
+            "{name} shares the volume {data} with {}, which also writes it",
+            other.service.name()
+        );
+        Some(found(DangerKind::Shared, what))
+    }
+
+    /// Services that are pinned to different nodes each have their own copy of a local volume.
+    fn can_meet(&self, wanted: &StackMount<'_>, other: &Service) -> bool {
+        let both = [wanted.service, other].map(Constraints::of);
+        mounts::is_remote(wanted.mount)
+            || self.state.nodes.values().any(|node| both.iter().all(|one| one.admit(node)))
+    }
+
+    fn can_reach(&self, wanted: &StackMount<'_>) -> bool {
+        let constraints = Constraints::of(wanted.service);
+        self.state
+            .nodes
+            .values()
+            .any(|node| node.has_volume(&wanted.data) && constraints.admit(node))
+    }
+}
+
+fn is_guarded(mount: &StackMount<'_>) -> bool {
+    !mount.is_external()
+        && !mounts::is_disposable(mount.mount)
+        && !mount.data.host_path().is_some_and(is_system_path)
+}
+
+/// Reports each service that runs the same program on a volume as an older service of another stack.
+pub(crate) fn findings(state: &State) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (volume, mut mounts) in usage::mounts_by_data(state) {
+        let has_several_stacks = mounts.iter().any(|mount| mount.stack != mounts[0].stack);
+        if volume.host_path().is_some() || !has_several_stacks {
+            continue;
+        }
+        mounts.retain(|mount| {
+            let used = usage::of_stack(state, &volume, mount.stack);
+            is_guarded(mount) && used.is_none_or(|used| !used.has_consent)
+        });
+        mounts.sort_by_key(|mount| mount.service.meta.created);
+        let mut earlier: BTreeMap<Program, Vec<&StackMount<'_>>> = BTreeMap::new();
+        for mount in &mounts {
+            let Some(program) = mount.writer() else { continue };
+            let alike = earlier.entry(program).or_default();
+            let first =
+                alike.iter().find(|other| other.stack != mount.stack && meet(state, mount, other));
+            findings.extend(first.map(|first| second_writer(mount, first)));
+            alike.push(mount);
+        }
+    }
+    findings
+}
+
+/// Whether running tasks of both write the same files.
+fn meet(state: &State, one: &StackMount<'_>, other: &StackMount<'_>) -> bool {
+    let [ours, theirs] = [one, other].map(|mount| {
+        let tasks = state.tasks_of_service(&mount.service.id);
+        let running = tasks.filter(|task| task.status.state == TaskState::Running);
+        BTreeSet::from_iter(running.filter_map(|task| task.node_id.as_ref()))
+    });
+    let both_run = !ours.is_empty() && !theirs.is_empty();
+    both_run && (mounts::is_remote(one.mount) || !ours.is_disjoint(&theirs))
+}
+
+fn second_writer(second: &StackMount<'_>, first: &StackMount<'_>) -> Finding {
+    let what = format!(
+        "it runs the same program on volume {} as {}, which belongs to the stack {}",
+        second.data,
+        first.service.name(),
+        first.stack
+    );
+    let object = format!("service {}", second.service.name());
+    let found = finding(Severity::Warning, Fault::SecondWriter, &object, what, REMEDY.to_owned());
+    Finding { since: Some(second.service.meta.created), ..found }
+}

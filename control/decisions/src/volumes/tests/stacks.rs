@@ -1,0 +1,176 @@
+//! Volumes that several stacks use. `shoal-stack-plan` tests whole sequences of commands.
+use super::{shared::label, *};
+use crate::{calls, protection};
+use shoal_labels::BACKUP;
+use shoal_model::{
+    DataFormat,
+    data::{DangerKind, DeletionRequest, Kept},
+    stacks::{HISTORIES, History, MountRecord, Revision, RevisionNumber, USES, Uses},
+};
+
+const STACK: &str = "com.docker.stack.namespace";
+
+fn with_records() -> World {
+    let mut world = cluster();
+    world.apply(vec![world.state.migration(DataFormat::V7)]);
+    world
+}
+
+/// Makes a service one of this stack, with the stack's own volume `rows`.
+fn join(spec: &mut docker::ServiceSpec, stack: &str) {
+    label(spec, STACK, stack);
+    let labels = Some([(STACK.to_owned(), stack.to_owned())].into());
+    let volume_options = Some(docker::MountVolumeOptions { labels, ..Default::default() });
+    mount(spec, docker::Mount { volume_options, target: Some("/data".into()), ..volume("rows") });
+}
+
+fn up(world: &mut World, stack: &str) {
+    world.service(&format!("{stack}_db"), 1, &[], |spec| join(spec, stack));
+    run(world);
+    world.pass(10_000);
+    run(world);
+}
+
+fn down(world: &mut World, service: &str) {
+    world.apply(calls::remove_service(&world.state, &format!("svc-{service}")).unwrap());
+    run(world);
+    world.apply(protection::plan(&world.state, &Default::default()));
+}
+
+fn delete(world: &mut World, stack: &str) -> Option<Kept> {
+    let volumes = Some(["rows".to_owned()].into());
+    let request = DeletionRequest { stack: stack.into(), volumes, ..DeletionRequest::default() };
+    let mut verdict = deletion::decide(&world.state, &request).unwrap();
+    world.apply(verdict.changes);
+    verdict.deletions.pop().unwrap().kept
+}
+
+/// The dangers of `staging_db`, which is like `blog_db` apart from the edit.
+fn of_staging(world: &World, edit: impl FnOnce(&mut docker::ServiceSpec)) -> Vec<DangerKind> {
+    let mut other = World::new();
+    other.service("staging_db", 1, &[], |spec| {
+        join(spec, "staging");
+        edit(spec);
+    });
+    let forecast = dangers::forecast(&world.state, &[other.of("staging_db").spec.clone()]);
+    forecast.unwrap().dangers.into_iter().map(|danger| danger.kind).collect()
+}
+
+fn container(spec: &mut docker::ServiceSpec) -> &mut docker::TaskSpecContainerSpec {
+    template(spec).container_spec.as_mut().unwrap()
+}
+
+#[test]
+fn only_the_same_program_on_a_volume_that_is_not_external_is_a_danger() {
+    let mut world = with_records();
+    up(&mut world, "blog");
+    let twin = |is_removed| [DangerKind::SameProgram { stack: "blog".into(), is_removed }];
+    assert_eq!(of_staging(&world, |_| {}), twin(false));
+    assert_eq!(
+        of_staging(&world, |spec| container(spec).image = Some("tool".into())),
+        [DangerKind::Shared]
+    );
+    let harmless: [fn(&mut docker::Mount); 2] =
+        [|mount| mount.volume_options = None, |mount| mount.read_only = Some(true)];
+    for edit in harmless {
+        assert_eq!(
+            of_staging(&world, |spec| edit(&mut container(spec).mounts.as_mut().unwrap()[0])),
+            []
+        );
+    }
+    let migration =
+        |spec: &mut docker::ServiceSpec| container(spec).args = Some(vec!["migrate".into()]);
+    assert_eq!(of_staging(&world, migration), [DangerKind::Shared]);
+    let run_once = |spec: &mut docker::ServiceSpec| {
+        migration(spec);
+        label(spec, shoal_labels::RUN_OF, "staging_db");
+    };
+    assert_eq!(of_staging(&world, run_once), twin(false));
+    world.revise("blog_db", crate::Revision::None, |spec| pin(spec, "n1"));
+    assert_eq!(of_staging(&world, |spec| pin(spec, "n2")), []);
+    down(&mut world, "blog_db");
+    assert_eq!(of_staging(&world, |_| {}), twin(true));
+}
+
+#[test]
+fn sharing_that_exists_continues_and_is_reported_until_it_is_allowed() {
+    let mut world = with_records();
+    up(&mut world, "blog");
+    up(&mut world, "staging");
+    assert_eq!(of_staging(&world, |_| {}), []);
+    let reported = other_stacks::findings(&world.state);
+    assert_eq!(
+        Vec::from_iter(reported.iter().map(|finding| &finding.object)),
+        ["service staging_db"]
+    );
+    world.apply(
+        usage::allow_sharing(&world.state, "staging", &["rows".to_owned().into()].into()).unwrap(),
+    );
+    assert_eq!(other_stacks::findings(&world.state), []);
+
+    let mut world = with_records();
+    up(&mut world, "blog");
+    up(&mut world, "staging");
+    down(&mut world, "staging_db");
+    assert_eq!(of_staging(&world, |_| {}), []);
+}
+
+#[test]
+fn the_last_stack_that_has_used_a_volume_deletes_it() {
+    let mut world = with_records();
+    up(&mut world, "blog");
+    up(&mut world, "staging");
+    assert_eq!(delete(&mut world, "blog"), Some(Kept::StaysMounted("blog_db".into())));
+    down(&mut world, "blog_db");
+    down(&mut world, "staging_db");
+    assert_eq!(delete(&mut world, "test"), Some(Kept::Foreign));
+    assert_eq!(delete(&mut world, "staging"), Some(Kept::LeftTo("blog".into())));
+    world.lose("n1");
+    assert_eq!(delete(&mut world, "blog"), Some(Kept::NodeDown("host-n1".into())));
+    set_state(&mut world, "n1", NodeState::Ready);
+    assert_eq!(delete(&mut world, "staging"), Some(Kept::Foreign));
+    assert_eq!(delete(&mut world, "blog"), None);
+}
+
+#[test]
+fn a_stack_that_an_earlier_version_has_removed_keeps_its_volume() {
+    let mut world = with_records();
+    set_volume(&mut world, "n1", "rows", true);
+    let record = MountRecord {
+        service: "blog_db".into(),
+        target: "/data".into(),
+        source: "rows".into(),
+        data: DataId::parse("rows"),
+        nodes: Default::default(),
+        is_writable: true,
+    };
+    let programs = [("blog_db".to_owned(), "image".to_owned())].into();
+    let uses = serde_json::to_vec(&Uses { mounts: vec![record], programs, ..Uses::default() });
+    let revisions = vec![Revision { number: RevisionNumber(1), ..Revision::default() }];
+    world.apply(USES.put(&world.state, "blog", RevisionNumber(1), &uses.unwrap()).unwrap());
+    world.apply(
+        HISTORIES.put(&world.state, "blog", &History { revisions, ..History::default() }).unwrap(),
+    );
+    assert_eq!(of_staging(&world, |_| {}).len(), 1);
+    up(&mut world, "test");
+    down(&mut world, "test_db");
+    assert_eq!(delete(&mut world, "test"), Some(Kept::LeftTo("blog".into())));
+    assert_eq!(delete(&mut world, "blog"), None);
+}
+
+#[test]
+fn a_sharer_that_declines_backups_does_not_end_them_in_any_order_of_removal() {
+    for order in [["saver", "web"], ["web", "saver"]] {
+        let mut world = with_records();
+        for (name, schedule) in [("saver", "@daily"), ("web", "none")] {
+            world.service(name, 1, &[], |spec| {
+                join(spec, "blog");
+                label(spec, BACKUP, schedule);
+            });
+        }
+        world.pass(10_000);
+        run(&mut world);
+        order.iter().for_each(|service| down(&mut world, service));
+        assert_eq!(delete(&mut world, "blog"), Some(Kept::Protected), "{order:?}");
+    }
+}
