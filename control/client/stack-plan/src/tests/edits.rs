@@ -1,30 +1,37 @@
 //! Draws sequences of edits to a project, deploys after each, and does what a refusal advises.
 //!
 //! The stack file's conversion, the planner, the survey's history, the file merge, `volume convert`
-//! and the protection rules are the real ones. Disks and the scheduler are models.
+//! and the leader's decisions are the real ones. Disks and agents are models.
+//!
+//! A `user` renames the parts of one project. A `team` runs several projects, with replicas and
+//! constraints, and also uses Docker's client.
 mod checkout;
+mod leader;
 mod project;
+mod site;
+mod team;
 mod user;
 mod world;
 
 use shoal_bind_mounts::Rule;
 use std::{collections::BTreeMap, ops::Range};
+use team::Team;
 use user::{Harm, User};
 
 const SEQUENCES: u64 = 100;
 
 /// `SHOAL_SEED` chooses other sequences, and `PROPTEST_CASES` more of them.
-fn seeds() -> Range<u64> {
+fn seeds(least: u64) -> Range<u64> {
     let first: u64 = std::env::var("SHOAL_SEED").map_or(0, |seed| seed.parse().unwrap());
-    let count = std::env::var("PROPTEST_CASES").map_or(SEQUENCES, |count| count.parse().unwrap());
-    first..first.saturating_add(count.max(SEQUENCES))
+    let count = std::env::var("PROPTEST_CASES").map_or(least, |count| count.parse().unwrap());
+    first..first.saturating_add(count.max(least))
 }
 
 #[test]
 fn no_sequence_of_edits_loses_data_or_its_protection_or_adds_a_writer() {
     let mut failures = Vec::new();
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-    for seed in seeds() {
+    for seed in seeds(SEQUENCES) {
         let mut user = User::new(seed, None);
         if let Err(harm) = user.work() {
             failures.push(format!("seed {seed}: {harm:?}\n  {}", user.diary.join("\n  ")));
@@ -38,7 +45,7 @@ fn no_sequence_of_edits_loses_data_or_its_protection_or_adds_a_writer() {
         }
     }
     failures.sort_by_key(String::len);
-    assert!(failures.is_empty(), "{} failures:\n{}", failures.len(), failures.join("\n"));
+    assert!(failures.is_empty(), "{} failures, such as {}", failures.len(), failures[0]);
     assert!(
         counts["deployed"] > 5 * SEQUENCES && counts.values().all(|count| *count > 5),
         "{counts:?}"
@@ -48,7 +55,8 @@ fn no_sequence_of_edits_loses_data_or_its_protection_or_adds_a_writer() {
 #[test]
 fn without_any_one_rule_some_sequence_does_harm() {
     for rule in [Rule::SecondWriter, Rule::LeftData, Rule::Files, Rule::ExternalVolume] {
-        let mut harms = seeds().filter_map(|seed| User::new(seed, Some(rule)).work().err());
+        let mut harms =
+            seeds(SEQUENCES).filter_map(|seed| User::new(seed, Some(rule)).work().err());
         let is_found = harms.any(|harm| match rule {
             Rule::SecondWriter => harm == Harm::SecondWriter,
             Rule::LeftData | Rule::Files => harm == Harm::LostFiles,
@@ -63,4 +71,28 @@ fn the_copy_of_an_abandoned_conversion_is_not_taken_for_current_data() {
     let mut user = User::new(1008, None);
     assert_eq!(user.work(), Ok(()), "{:#?}", user.diary);
     assert!(user.diary.iter().any(|line| line.contains("an outdated copy")), "{:#?}", user.diary);
+}
+
+#[test]
+fn several_projects_lose_nothing_and_are_refused_only_if_they_endanger_data() {
+    let mut failures: BTreeMap<Harm, Vec<String>> = BTreeMap::new();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for seed in seeds(3 * SEQUENCES) {
+        let mut team = Team::new(seed);
+        if let Err(harm) = team.work() {
+            let story = format!("seed {seed}:\n  {}", team.diary.join("\n  "));
+            failures.entry(harm).or_default().push(story);
+        }
+        for event in team::EVENTS {
+            *counts.entry(event).or_default() +=
+                team.diary.iter().filter(|line| line.contains(event)).count();
+        }
+    }
+    let mut report = String::new();
+    for (harm, mut stories) in failures {
+        stories.sort_by_key(String::len);
+        report += &format!("{harm:?}, {} times, such as {}\n", stories.len(), stories[0]);
+    }
+    assert!(report.is_empty(), "{report}");
+    assert!(counts.values().all(|count| *count > 3), "{counts:?}");
 }

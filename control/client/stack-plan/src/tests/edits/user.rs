@@ -16,14 +16,22 @@ const ROUNDS: usize = 9;
 /// One remedy may uncover the next objection, but not for ever.
 const MAX_ATTEMPTS: usize = 6;
 const COMMAND: &str = "deploy";
+/// All checkouts have one Git remote.
+const REPOSITORY: &str = "git:shop";
 
-#[derive(PartialEq, Debug)]
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Harm {
     LostFiles,
     SecondWriter,
     LostProtection,
     CreatedExternal,
     UselessRemedy,
+    /// A change that endangers nothing was refused, or its tasks wait without a reason.
+    NeedlessRefusal,
+    DeletedForeignData,
+    DeletedProtectedData,
+    /// `down -v` has kept a volume that nobody else needs.
+    NotDeleted,
 }
 
 /// What a program has seen at its mount.
@@ -132,6 +140,7 @@ impl User {
             directory,
             prune,
             identity: is_node.then(identity),
+            marks: [REPOSITORY.to_owned()].into(),
             resolve: Resolve::Never,
             ..Request::default()
         };
@@ -223,7 +232,7 @@ impl User {
         let has_external = |world: &World| world.disks.keys().any(|place| place.name == EXTERNAL);
         let had_external = has_external(&self.world);
         let before = self.world.running.clone();
-        self.world.execute(request, plan);
+        self.world.execute(request, plan).unwrap();
         if !had_external && has_external(&self.world) && request.stack.is_single_host() {
             return Err(Harm::CreatedExternal);
         }
@@ -308,7 +317,8 @@ impl User {
         if spec.image().starts_with("queue") && !memory.has_backups {
             memory.has_backups = true;
             spec.set_label(BACKUP, "@daily");
-            self.world.put(spec);
+            self.world.put(spec).unwrap();
+            self.world.settle();
         }
         Ok(())
     }

@@ -1,34 +1,29 @@
-//! A cluster's real state, with models of its disks and its scheduler.
-use crate::{Cluster, LiveService, Plan, Request, Spec as _, Step};
+//! A cluster's real state and decisions, with a model of its disks.
+use crate::{Cluster, LiveService, Plan, Request, Step};
 use shoal_bind_mounts::{Claim, NodeId, NodeSurvey, ServiceSurvey, Survey};
 use shoal_decisions::{
-    anonymous,
     conversion::{self, ConvertError},
-    protection::{self, Omission},
+    dangers, usage,
 };
 use shoal_files::{FileIdentity, PathKind, PathReport, SentFiles, Tree};
-use shoal_labels::{BIND_PATHS, FIRST_NODE};
 use shoal_model::{
-    Availability, Change, DataFormat, Meta, Mode, Node, NodeDescription, NodeOverlay, NodeState,
-    NodeStatus, Object, ObjectKind, Role, Service, State, Timestamp, VolumeClaim,
-    binds::{FilesImage, seed_of},
-    data::{AnonymousOwner, ConversionStep, ConvertRequest, DataId, LAST_SLOTS, SlotNodes},
-    docker::{MountType, ServiceSpec},
+    Availability, Change, DataFormat, JoinTokens, Meta, Node, NodeDescription, NodeOverlay,
+    NodeState, NodeStatus, Object, Role, State, Timestamp, VolumeClaim,
+    data::{ConversionStep, ConvertRequest, DataId},
     engines::EngineReport,
     stacks::{
-        HISTORIES, History, Origin, Outcome, Outline, Revision, RevisionNumber, USES, Uses,
-        services_of,
+        HISTORIES, History, Outcome, Outline, Revision, RevisionNumber, USES, Uses, services_of,
     },
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
 pub(super) const PROJECT_NODE: &str = "n1";
-const NODES: [&str; 3] = [PROJECT_NODE, "n2", "n3"];
+pub(super) const NODES: [&str; 3] = [PROJECT_NODE, "n2", "n3"];
 
 /// A volume or path on one node.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Place {
-    node: String,
+    pub(super) node: String,
     pub(super) name: String,
 }
 
@@ -49,6 +44,10 @@ pub(super) struct World {
     pub(super) revisions: BTreeMap<String, Vec<Revision>>,
     /// The project's directory on its node.
     pub(super) directory: String,
+    /// What each running task mounts, by the task's id.
+    pub(super) mounted: BTreeMap<String, Place>,
+    /// The time that has passed besides one tick for each change.
+    pub(super) waited: Duration,
     /// What Compose has left on that node.
     engines: Option<EngineReport>,
 }
@@ -63,15 +62,16 @@ impl World {
     pub(super) fn new() -> World {
         let mut world = World { directory: "/srv/first".into(), ..World::default() };
         world.apply(vec![world.state.migration(DataFormat::V7)]);
+        world.apply(vec![Change::Put(Object::Cluster(settings().into()))]);
         world.apply(NODES.map(|id| Change::Put(Object::Node(node(id).into()))).into());
         world
     }
 
-    fn now(&self) -> Timestamp {
-        Timestamp(self.state.version.cast_signed())
+    pub(super) fn now(&self) -> Timestamp {
+        Timestamp(self.state.version.cast_signed()).after(self.waited)
     }
 
-    fn apply(&mut self, changes: Vec<Change>) {
+    pub(super) fn apply(&mut self, changes: Vec<Change>) {
         self.state.apply(self.state.version + 1, self.now(), changes).unwrap();
     }
 
@@ -95,7 +95,8 @@ impl World {
         let moved = |place: &Place| Place::new(&place.node, &place.name.replace(&old, &new));
         self.disks =
             self.disks.iter().map(|(place, stored)| (moved(place), stored.clone())).collect();
-        self.running.values_mut().flatten().for_each(|place| *place = moved(place));
+        let places = self.running.values_mut().flatten().chain(self.mounted.values_mut());
+        places.for_each(|place| *place = moved(place));
     }
 
     pub(super) fn cluster(&self, request: &Request) -> Cluster {
@@ -111,6 +112,11 @@ impl World {
         }
         let mut asked = request.survey_request(&cluster);
         let mut survey = Survey::of_history(&self.state, &mut asked, &|_| true).unwrap();
+        let forecast = dangers::forecast(&self.state, &asked.specs).unwrap();
+        let others = usage::of_other_stacks(&self.state, &asked.stack).unwrap();
+        survey.is_enforced = forecast.is_enforced;
+        survey.with_one_copy = forecast.with_one_copy;
+        survey.add_dangers(&mut asked, forecast.dangers, others, &|_| true);
         survey.manager = NodeId(PROJECT_NODE.into());
         let prefix = format!("{}_", asked.stack);
         let wanted = asked.data();
@@ -159,7 +165,9 @@ impl World {
             );
             survey.nodes.insert(id, found);
         }
-        for name in asked.services.into_keys() {
+        for (name, template) in asked.services {
+            let suitable = shoal_decisions::suitable_nodes(&self.state, &template).into_iter();
+            let suitable = suitable.map(|node| NodeId(node.id.clone())).collect();
             let running = self
                 .running
                 .get(&name)
@@ -167,15 +175,20 @@ impl World {
                 .flatten()
                 .map(|place| NodeId(place.node.clone()))
                 .collect();
-            survey.services.insert(
-                name,
-                ServiceSurvey { suitable: survey.nodes.keys().cloned().collect(), running },
-            );
+            survey.services.insert(name, ServiceSurvey { suitable, running });
         }
         Cluster { survey, ..cluster }
     }
 
-    pub(super) fn execute(&mut self, request: &Request, plan: &Plan) {
+    pub(super) fn execute(&mut self, request: &Request, plan: &Plan) -> Result<(), String> {
+        let mut rehearsal =
+            World { state: self.state.clone(), waited: self.waited, ..World::default() };
+        for step in &plan.steps {
+            if let Step::RemoveService { name, .. } = step {
+                rehearsal.remove(name);
+            }
+        }
+        plan.services.iter().try_for_each(|service| rehearsal.put(service.spec.clone()))?;
         for keep in &plan.data.paths {
             self.create(&Place::new(&keep.node.0, &keep.path), keep.choose.then_some(""));
         }
@@ -189,19 +202,18 @@ impl World {
                 self.remove(name);
             }
         }
-        plan.services.iter().for_each(|service| self.put(service.spec.clone()));
+        self.settle();
+        plan.services.iter().try_for_each(|service| self.put(service.spec.clone()))?;
         self.record(request, plan);
+        self.settle();
+        Ok(())
     }
 
     fn record(&mut self, request: &Request, plan: &Plan) {
         let stack = &request.stack.name;
         let mut history: History = HISTORIES.get(&self.state, stack).unwrap().unwrap_or_default();
         let number = RevisionNumber(history.revisions.len() as u64 + 1);
-        let origin = Origin {
-            project: request.stack.compose_name.clone(),
-            directory: request.directory.clone(),
-            ..Origin::default()
-        };
+        let origin = request.origin();
         let outline: Revision<Outline> = Revision {
             number,
             origin,
@@ -215,85 +227,8 @@ impl World {
         let uses = serde_json::to_vec(&Uses::of(&revision.content)).unwrap();
         self.apply(USES.put(&self.state, stack, number, &uses).unwrap());
         self.apply(HISTORIES.put(&self.state, stack, &history).unwrap());
+        self.apply(usage::allow_sharing(&self.state, stack, &plan.data.shared).unwrap());
         self.revisions.entry(stack.clone()).or_default().push(revision);
-    }
-
-    /// Creates or updates a service as the leader does, and starts its tasks.
-    pub(super) fn put(&mut self, mut spec: ServiceSpec) {
-        let present = self.state.service_named(spec.name()).cloned();
-        protection::carry(
-            &self.state,
-            present.as_ref().map(|service| &service.spec),
-            &mut spec,
-            Omission::Keeps,
-        )
-        .unwrap();
-        let service = match &present {
-            Some(present) => Service { spec, ..present.clone() },
-            None => Service::new(format!("s{}", self.state.version), spec, self.now()),
-        };
-        let mut changes = Vec::from_iter(
-            present
-                .iter()
-                .flat_map(|present| protection::after_update(&self.state, present, &service)),
-        );
-        changes.push(Change::Put(Object::Service(service.clone().into())));
-        self.apply(changes);
-        self.start(&service);
-        self.apply(protection::plan(&self.state, &Default::default()));
-    }
-
-    /// A task goes to its data only if the specification makes the real scheduler do so.
-    fn start(&mut self, service: &Service) {
-        let Mode::Replicated { replicas } = service.mode() else { panic!("not replicated") };
-        let mount =
-            service.spec.mounts().iter().find(|mount| mount.typ != Some(MountType::IMAGE)).unwrap();
-        let data = DataId::of_mount(mount).unwrap_or_else(|| {
-            let owner = AnonymousOwner::kept_by(service).unwrap();
-            owner.volume(self.slot_of(&owner), mount.target.as_ref().unwrap())
-        });
-        let follows = match &data {
-            DataId::HostPath(path) => {
-                service.spec.label(BIND_PATHS).is_some_and(|paths| paths.contains(path))
-            }
-            DataId::Volume(_) => replicas == 1,
-            DataId::ProjectFiles(_) | DataId::Anonymous(_) => true,
-        };
-        let claimed = self
-            .state
-            .nodes
-            .values()
-            .find(|node| node.volume_claims.iter().any(|claim| claim.volume == *data));
-        let holder = claimed.or(self.state.nodes.values().find(|node| node.has_volume(&data)));
-        let any = NODES[self.state.version as usize % NODES.len()];
-        let home = holder
-            .map(|node| node.id.as_str())
-            .or(service.spec.label(FIRST_NODE))
-            .unwrap_or(any)
-            .to_owned();
-        let mut places = Vec::new();
-        for other in &NODES[..replicas as usize] {
-            let place = Place::new(if follows { &home } else { other }, &data);
-            let seed = seed_of(mount)
-                .and_then(FilesImage::parse)
-                .map(|seed| (self.images[&seed.id].clone(), seed.id));
-            let is_claimed = follows && !matches!(data, DataId::Anonymous(_));
-            let stored = self.create(&place, is_claimed.then_some(service.name()));
-            if let Some((tree, id)) = seed {
-                stored.sent.merge_list(&id, &tree, &mut stored.files).unwrap();
-            }
-            places.push(place);
-        }
-        self.running.insert(service.name().to_owned(), places);
-    }
-
-    /// A single replica can be in any slot, since scaling down may have kept that one.
-    fn slot_of(&mut self, owner: &AnonymousOwner) -> u64 {
-        if !anonymous::exist(&self.state, owner) {
-            let slots = SlotNodes::from([(1 + self.state.version % 2, NodeId::default())]);
-            self.apply(LAST_SLOTS.put(&self.state, owner.as_str(), &slots).unwrap());
-        }
-        owner.first_slot(&self.state, None).unwrap()
     }
 
     /// Creates the data if it is missing, and lets its node report it.
@@ -328,21 +263,6 @@ impl World {
         })
     }
 
-    fn remove(&mut self, name: &str) {
-        let service = self.state.service_named(name).unwrap();
-        let mut changes = protection::before_removal(&self.state, service);
-        changes.push(Change::Delete(ObjectKind::Service, service.id.clone()));
-        self.apply(changes);
-        self.running.remove(name);
-    }
-
-    pub(super) fn remove_stack(&mut self, stack: &str) {
-        let names = Vec::from_iter(
-            services_of(&self.state, stack).map(|service| service.name().to_owned()),
-        );
-        names.iter().for_each(|name| self.remove(name));
-    }
-
     pub(super) fn convert(&mut self, source: &str, volume: &str) -> Result<(), ConvertError> {
         let request = ConvertRequest {
             source: DataId::parse(source),
@@ -354,6 +274,7 @@ impl World {
             return Ok(());
         }
         self.apply(begun.changes);
+        self.settle();
         let node = &begun.conversion.node.0;
         let files = self.disks[&Place::new(node, source)].files.clone();
         *self.create(&Place::new(node, volume), None) =
@@ -361,9 +282,7 @@ impl World {
         let finished =
             conversion::step(&self.state, &ConversionStep::Finish(begun.conversion), self.now())?;
         self.apply(finished.changes);
-        for name in &finished.conversion.services {
-            self.start(&self.state.service_named(name).unwrap().clone());
-        }
+        self.settle();
         Ok(())
     }
 }
@@ -383,6 +302,25 @@ pub(super) fn report(tree: Option<&Tree>) -> PathReport {
     }
 }
 
+fn settings() -> shoal_model::Cluster {
+    shoal_model::Cluster {
+        id: "cluster".to_owned(),
+        meta: Meta::default(),
+        spec: Default::default(),
+        root_certificate: String::new(),
+        root_key: String::new(),
+        join_tokens: JoinTokens { worker: String::new(), manager: String::new() },
+        address_pools: vec!["10.0.0.0/8".parse().unwrap()],
+        subnet_size: 24,
+        ipv6_pool: "fd00:1::/48".parse().unwrap(),
+        data_path_port: 51820,
+        removed_nodes: BTreeMap::new(),
+        stranded_volumes: Vec::new(),
+        unlock_key: None,
+        root_rotation: None,
+    }
+}
+
 fn node(id: &str) -> Node {
     Node {
         id: id.to_owned(),
@@ -394,12 +332,19 @@ fn node(id: &str) -> Node {
         description: Some(NodeDescription {
             hostname: id.to_owned(),
             knows_binds: true,
+            knows_failover: true,
+            knows_handover: true,
             knows_data_ids: true,
+            knows_data_rules: true,
             ..NodeDescription::default()
         }),
         status: NodeStatus { state: NodeState::Ready, message: String::new(), addr: String::new() },
         manager_addr: None,
-        overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
+        overlay: NodeOverlay {
+            public_key: Some(format!("key-{id}")),
+            endpoint: Some("192.0.2.1:51820".parse().unwrap()),
+            address: Some(Ipv4Addr::new(10, 0, 0, id.as_bytes()[1])),
+        },
         down_since: None,
         grace: None,
         volume_claims: Vec::new(),
