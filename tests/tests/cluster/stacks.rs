@@ -3,6 +3,7 @@
 mod compose_commands;
 mod history;
 mod names;
+mod shared_volumes;
 
 use crate::fixture::cluster;
 use anyhow::ensure;

@@ -256,3 +256,24 @@ fn all_data_of_a_task_is_saved_at_one_moment_and_comes_back_from_nothing() {
     sh_until(node, &inside("notes", "cat /db/data/row"), "note");
     is_back(node);
 }
+
+#[test]
+fn a_lost_host_path_comes_back_from_its_backup_as_the_status_advises() {
+    let cluster = own_swarm(1);
+    let [location, key] = repository(&cluster);
+    let node = cluster.node(0);
+    sh(node,
+        "mkdir site; echo page >site/row
+         shoal service create --name app -l shoal.backup=@yearly -l shoal.binds=keep --stop-signal KILL \\
+             --mount type=bind,src=$PWD/site,dst=/site shoal-web:1"
+    );
+    sh_until(node, "shoal volume where", "/site");
+    sh(node, &format!("shoal backup enable --repository {location} --password-file {key}"));
+    sh(node, "shoal backup run $PWD/site; shoal service scale -d app=0");
+    sh_until(node, "shoal ps -aq | wc -l", "0");
+    sh(node, "rm -r site; shoal volume rm $PWD/site");
+    sh_until(node, "shoal volume ls --cluster | grep -c /site || true", "0");
+    sh(node, "shoal service scale -d app=1");
+    advised(node, "volume-unavailable", "service app").follow("shoal backup restore *", &[]);
+    sh_until(node, "shoal service exec app cat /site/row", "page");
+}

@@ -135,6 +135,10 @@ impl<'a> Advice<'a> {
 }
 
 fn has_form(command: &str, form: &str) -> bool {
+    // After a pipe, it stands for a whole command.
+    if let Some(first) = form.strip_suffix(" | *") {
+        return command.split_once(" | ").is_some_and(|(start, _)| has_form(start, first));
+    }
     let Some((fixed, rest)) = form.split_once('*') else { return command == form };
     command.strip_prefix(fixed).is_some_and(|text| {
         let word = text.find(' ').unwrap_or(text.len());
