@@ -6,8 +6,19 @@
 //! both proxies ──┘                           └─▶ both proxies
 //! ```
 
+mod channel;
+mod judge;
+mod kept;
+mod odds;
 mod outcomes;
+mod overload;
+mod sentence;
+mod service;
+#[cfg(test)]
+mod tests;
 mod verdict;
 
+pub use channel::{Channel, Source};
+pub use judge::{Judge, Lineup, ROUND, Trouble, TroubleKind};
 pub use outcomes::{ANSWER_CLASSES, Clients, Outcomes, Report};
 pub use verdict::{Share, Symptom, VERDICT_LIFETIME, Verdict, Verdicts};

@@ -36,6 +36,8 @@ pub struct Outcomes {
     pub failed: u64,
     /// Those whose client has waited and given up.
     pub abandoned: u64,
+    /// A sample of the later requests on open connections. Only the kernel counts them.
+    pub reused: u64,
     /// Who has asked.
     pub asking: Clients,
     /// Who got a response.
@@ -95,12 +97,36 @@ impl Outcomes {
         self.asked = self.asked.saturating_add(later.asked);
         self.failed = self.failed.saturating_add(later.failed);
         self.abandoned = self.abandoned.saturating_add(later.abandoned);
+        self.reused = self.reused.saturating_add(later.reused);
         for (ours, theirs) in self.answers.iter_mut().zip(later.answers) {
             *ours = ours.saturating_add(theirs);
         }
         self.asking.add(later.asking);
         self.answered.add(later.answered);
         self.failing.add(later.failing);
+    }
+
+    /// The number of responses.
+    pub(crate) fn answer_count(&self) -> u64 {
+        self.answers_within(ANSWER_CLASSES - 1)
+    }
+
+    /// The number of responses up to and including a class.
+    pub(crate) fn answers_within(&self, class: usize) -> u64 {
+        self.answers.iter().take(class + 1).fold(0, |sum, count| sum.saturating_add(*count))
+    }
+
+    /// The median response time, estimated within its class.
+    pub(crate) fn median(&self) -> Option<Duration> {
+        let mut rest = self.answer_count() as f64 / 2.0;
+        for (class, count) in self.answers.iter().enumerate() {
+            let count = *count as f64;
+            if count > 0.0 && rest <= count {
+                return Some(Outcomes::bound(class).mul_f64((rest / count - 1.0).exp2()));
+            }
+            rest -= count;
+        }
+        None
     }
 
     /// The class of a response time.
