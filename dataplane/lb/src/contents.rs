@@ -341,6 +341,7 @@ fn add_ports<'a>(
             closed: u8::from(options.is_some_and(ServiceEntry::is_closed)),
             by_address,
             wait_seconds: options.map_or(0, |service| service.wait_seconds),
+            ignores_load: u8::from(options.is_some_and(ServiceEntry::ignores_load)),
             subsets: port_tasks::subsets(&shares),
             ..PublishedPort::default()
         };

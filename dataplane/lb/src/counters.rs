@@ -3,7 +3,9 @@ use crate::{
     Contents, LbError,
     maps::{Maps, SHAPES, Shape, failed, missing_is_fine},
 };
-use shoal_maps::{BackendStats, DROP_REASONS, Ejection, TcpKey, TcpSide, TcpStats, Traffic};
+use shoal_maps::{
+    BackendStats, DROP_REASONS, Ejection, ResponseStats, TcpKey, TcpSide, TcpStats, Traffic,
+};
 use std::collections::BTreeMap;
 
 /// A reading of all counters. Tasks are keyed by their hash ([`crate::id`]).
@@ -15,6 +17,12 @@ pub struct Counters {
     pub traffic: BTreeMap<u64, Traffic>,
     /// Ejections of backends' ports on this node, past ones included.
     pub ejections: BTreeMap<(u64, u16), Ejection>,
+    /// The entries of verdicts by task, expired ones included. See [`crate::verdict_of`].
+    pub verdicts: BTreeMap<u64, Ejection>,
+    /// What has become of this node's TCP connections to each task.
+    pub responses: BTreeMap<u64, ResponseStats>,
+    /// Connections that were refused because a VIP had no backend, by the hash of the service.
+    pub refusals: BTreeMap<u64, u64>,
     /// TCP measurements of connections to each task, by the side of the socket.
     pub tcp: BTreeMap<(u64, TcpSide), TcpStats>,
     /// Dropped packets by reason.
@@ -34,6 +42,14 @@ impl Counters {
             counters.traffic.insert(task, sum(of_cpus.iter()));
         }
         counters.ejections = read_ejections(maps, contents)?;
+        for entry in maps.ejected.iter() {
+            let (key, verdict) = entry.map_err(failed("read", "EJECTIONS"))?;
+            if key.is_verdict != 0 {
+                counters.verdicts.insert(key.task, verdict);
+            }
+        }
+        counters.responses = maps.responses.read_tasks()?;
+        counters.refusals = maps.responses.read_refusals()?;
         for entry in maps.tcp.iter() {
             let (TcpKey { task, side, .. }, of_cpus) =
                 entry.map_err(failed("read", "TCP_STATS"))?;
@@ -79,10 +95,10 @@ pub(crate) fn forget_ended_tasks(maps: &mut Maps, contents: &Contents) -> Result
             missing_is_fine(maps.tcp.remove(&key)).map_err(failed("write", "TCP_STATS"))?;
         }
     }
-    Ok(())
+    maps.responses.forget_ended(contents)
 }
 
-/// Reads the ejections alone.
+/// Reads the ejections of ports alone.
 pub(crate) fn read_ejections(
     maps: &Maps,
     contents: &Contents,
@@ -91,7 +107,7 @@ pub(crate) fn read_ejections(
     for entry in maps.ejected.iter() {
         let (key, ejection) = entry.map_err(failed("read", "EJECTIONS"))?;
         // Entries of removed tasks stay until they are evicted.
-        if contents.stats.index(key.task).is_some() {
+        if key.is_verdict == 0 && contents.stats.index(key.task).is_some() {
             ejections.insert((key.task, u16::from_be_bytes(key.port)), ejection);
         }
     }

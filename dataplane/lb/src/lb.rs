@@ -4,10 +4,12 @@ mod destinations;
 mod loading;
 mod release;
 mod resizing;
+mod verdicts;
 mod waiting;
 
 pub use destinations::Seen;
 pub use loading::{LoadedGroup, PlannedGroup};
+pub use verdicts::verdict_of;
 pub use waiting::Wakes;
 
 use crate::{
@@ -98,6 +100,8 @@ pub struct Lb {
     hops: BTreeMap<Ipv4Addr, Hop>,
     /// Whether no connection is open that the written policies refuse.
     has_ended_refused: bool,
+    /// The tasks whose verdicts are in force.
+    judged: BTreeSet<u64>,
 }
 
 impl std::fmt::Debug for Lb {
@@ -222,6 +226,7 @@ impl Lb {
             xdp: None,
             hops: BTreeMap::new(),
             has_ended_refused: false,
+            judged: BTreeSet::new(),
         })
     }
 

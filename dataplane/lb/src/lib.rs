@@ -51,6 +51,7 @@ mod programs;
 mod raw_map;
 mod requests;
 mod resize;
+mod responses;
 mod segment_maps;
 mod segments;
 mod services;
@@ -83,7 +84,7 @@ pub use heap::trim_heap;
 pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, problems};
 pub use ids::service_hashes;
 pub use incremental::incremental;
-pub use lb::{Lb, LbConfig, LoadedGroup, PlannedGroup, Seen, Wakes};
+pub use lb::{Lb, LbConfig, LoadedGroup, PlannedGroup, Seen, Wakes, verdict_of};
 pub use loopback::attach_to_loopback;
 pub use maps::Maps;
 pub use options::{Algorithm, AllowedPort, CanaryEntry, PolicyEntry, ServiceEntry};
@@ -94,6 +95,7 @@ pub use port_tasks::port_task;
 pub use program_maps::ProgramMaps;
 pub use requests::{HttpPorts, RequestMaps};
 pub use resize::{LoadedResize, Resize};
+pub use responses::{Responses, outcomes_between};
 pub use segments::{SegmentChange, SegmentEntry, SegmentKind, Segments};
 pub use table::{
     BackendEntry, Caller, EgressInterfaceEntry, EndpointEntry, HostPortEntry, IngressTaskEntry,
@@ -106,6 +108,7 @@ pub use xdp::XdpUplink;
 pub use shoal_maps::{
     Address, AnswerKey, BackendStats, CONTROL_PORT, DROP_REASONS, EgressPolicy, Ejection,
     EventHook, EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS, INTERNAL, MAX_HOST_PORTS,
-    MAX_HTTP_PORTS, MAX_WATCHED_NAMES, SeenKey, SeenKind, TcpSide, TcpStats, Traffic, Watch,
-    firewall as firewall_tags, id, plain as plain_packets,
+    MAX_HTTP_PORTS, MAX_WATCHED_NAMES, RESPONSE_FIRST_US, Reach, ResponseKey, ResponseStats,
+    SeenKey, SeenKind, TcpSide, TcpStats, Traffic, Watch, firewall as firewall_tags, id,
+    plain as plain_packets,
 };

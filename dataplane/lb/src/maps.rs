@@ -2,7 +2,8 @@
 use crate::{
     Change, Contents, Counters, DestinationMaps, DirectTable, LbError, RequestMaps,
     callers::Callers, clients::ClientMaps, kernel, model::Memory, program_maps::ProgramMaps,
-    segment_maps::SegmentMaps, sizes::Machine, stats_memory::StatsMemory, vips::Vips, xdp,
+    responses::ResponseMaps, segment_maps::SegmentMaps, sizes::Machine, stats_memory::StatsMemory,
+    vips::Vips, xdp,
 };
 use aya::{
     Ebpf,
@@ -32,6 +33,7 @@ use shoal_maps::{
     EgressPolicy, MAX_ALLOWED_PREFIXES, MAX_RESOLVED, MAX_SEEN, Resolved, ResolvedKey, SeenKey,
     Watch,
 };
+use shoal_maps::{Exchanges, MAX_EXCHANGES, MAX_RESPONSES, ResponseKey, ResponseStats};
 use shoal_maps::{
     FLOATING, FloatingAddresses, MAX_MACS, MAX_SEGMENTS, MacKey, Member, MemberKey, Segment,
     SegmentSubnet, Station,
@@ -58,7 +60,7 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 72] = [
+pub(crate) const SHAPES: [Shape; 75] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<u32, u32>("CONTROL_VETH", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
@@ -109,6 +111,9 @@ pub(crate) const SHAPES: [Shape; 72] = [
     shape::<Address, u8>("DIRECT_NODES", MAX_DIRECT_NODES),
     shape::<u32, u64>("XDP_PORTS", XDP_PORT_WORDS),
     shape::<TcpKey, TcpStats>("TCP_STATS", MAX_TCP_STATS),
+    shape::<u32, Exchanges>("EXCHANGES", MAX_EXCHANGES),
+    shape::<ResponseKey, ResponseStats>("RESPONSES", MAX_RESPONSES),
+    shape::<u64, u64>("REFUSALS", MAX_VIPS),
     shape::<u32, u64>("FLOW_TIMEOUTS", CONNECTION_STATES.len() as u32),
     shape::<FlowKey, FragmentPorts>("FRAGMENTS", MAX_FRAGMENTS),
     shape::<(), ()>("EVENTS", EVENTS_BYTES),
@@ -174,6 +179,7 @@ pub struct Maps {
     /// `EJECTIONS`, which the programs fill.
     pub ejected: HashMap<MapData, EjectedKey, Ejection>,
     pub(crate) tcp: PerCpuHashMap<MapData, TcpKey, TcpStats>,
+    pub(crate) responses: ResponseMaps,
     ports: HashMap<MapData, PortKey, PublishedPort>,
     port_tasks: HashMap<MapData, PortTasksKey, PortTasks>,
     ingress_tasks: HashMap<MapData, u32, IngressTask>,
@@ -212,6 +218,7 @@ impl Maps {
             drops: take(ebpf, "DROP_COUNTS")?,
             ejected: take(ebpf, "EJECTIONS")?,
             tcp: take(ebpf, "TCP_STATS")?,
+            responses: ResponseMaps::take(ebpf)?,
             ports: take(ebpf, "PORTS")?,
             port_tasks: take(ebpf, "PORT_TASKS")?,
             slots: take(ebpf, "SLOTS")?,

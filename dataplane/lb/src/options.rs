@@ -9,8 +9,8 @@ pub struct ServiceEntry {
     pub id: String,
     /// Ids of its tasks, serving or not.
     pub tasks: Vec<String>,
-    /// How a VIP's backend is chosen. For published ports it is always a hash, since every node has
-    /// to choose the same task.
+    /// How a VIP's backend is chosen. Published ports always start from a hash, since every node has
+    /// to find the same task. With [`Algorithm::Hash`] they do not leave it for a task's load.
     pub algorithm: Algorithm,
     /// Seconds for which a client keeps its backend after its last new connection; 0: no affinity.
     /// For published ports the client's address decides, as long as the tasks are the same.
@@ -21,6 +21,8 @@ pub struct ServiceEntry {
     pub preferred: BTreeSet<String>,
     /// How long a new TCP connection waits for a backend; 0: it is refused.
     pub wait_seconds: u8,
+    /// Whether the XDP program, which knows only the hash, may forward its published ports.
+    pub is_direct: bool,
     /// Services that get a share of its connections.
     pub canaries: Vec<CanaryEntry>,
     /// Which clients may open connections to it; `None`: all on a common network.
@@ -68,6 +70,11 @@ impl ServiceEntry {
         self.policy.as_ref().is_some_and(|policy| !policy.outside)
     }
 
+    /// Whether its published ports keep the hash's first choice, however loaded that is.
+    pub(crate) fn ignores_load(&self) -> bool {
+        self.algorithm == Algorithm::Hash || self.affinity != 0 || self.is_direct
+    }
+
     /// Whether its backends are chosen by other rules than the default.
     pub fn has_options(&self) -> bool {
         self.algorithm != Algorithm::LeastOfTwo
@@ -87,6 +94,7 @@ impl ServiceEntry {
             prefer_local: false,
             preferred: BTreeSet::new(),
             wait_seconds: 0,
+            is_direct: false,
             canaries: Vec::new(),
             policy: None,
         }

@@ -125,7 +125,7 @@ pub(crate) fn tcp_flow(local: SocketAddr, peer: SocketAddr) -> FlowKey {
 }
 
 /// All entries except those evicted while the map is read.
-fn entries<K: aya::Pod + Ord, V: aya::Pod, C: FromIterator<(K, V)>>(
+pub(crate) fn entries<K: aya::Pod + Ord, V: aya::Pod, C: FromIterator<(K, V)>>(
     map: &HashMap<MapData, K, V>,
 ) -> Result<C, MapError> {
     map.iter().filter(|entry| !matches!(entry, Err(MapError::KeyNotFound))).collect()

@@ -73,10 +73,12 @@ impl Machine {
         };
         match name {
             "ALLOWED" | "BACKEND_STATS" | "BACKENDS" | "CALLERS" | "FLOATING_ADDRESSES"
-            | "INGRESS_TASKS" | "MEMBERS" | "PORT_TASKS" | "PORTS" | "SLOTS" | "STATIONS"
-            | "TRAFFIC" | "VIPS" => growing(2 * SMALL_CLUSTER, Growth::WithCluster),
+            | "INGRESS_TASKS" | "MEMBERS" | "PORT_TASKS" | "PORTS" | "REFUSALS" | "SLOTS"
+            | "STATIONS" | "TRAFFIC" | "VIPS" => growing(2 * SMALL_CLUSTER, Growth::WithCluster),
             // A task has an entry for each side of its connections.
             "TCP_STATS" => growing(4 * SMALL_CLUSTER, Growth::WithCluster),
+            // A task has an entry for each port that this node calls.
+            "RESPONSES" => growing(4 * SMALL_CLUSTER, Growth::WithCluster),
             // These also have entries that are no part of `Contents`.
             "ENDPOINTS" | "PLAIN_OWNERS" => growing(4 * SMALL_CLUSTER, Growth::WithClusterOrUse),
             "SEEN" => growing(16_384, Growth::WithUse),

@@ -23,6 +23,7 @@ mod destinations;
 mod drop;
 mod egress;
 mod event;
+mod exchange;
 pub mod firewall;
 mod flow;
 mod hash;
@@ -33,6 +34,7 @@ pub mod plain;
 mod policy;
 mod port_tasks;
 mod requests;
+mod responses;
 mod retry;
 mod segment;
 mod service;
@@ -73,6 +75,7 @@ pub use event::{
     EVENT_BURST, EVENT_COST, EVENT_HEADERS, EVENTS_BYTES, EventAllowance, EventHeader, EventHook,
     EventSettings, EventVerdict, PacketEvent, SocketEvent,
 };
+pub use exchange::{Exchange, Exchanges, HAS_DATA, MAX_EXCHANGES, Observed, exchange_hash, stage};
 pub use flow::{
     Flow, FlowAction, FlowKey, FragmentPorts, UdpForward, UdpForwardKey, UdpReverse, UdpReverseKey,
     reverse_key,
@@ -89,7 +92,13 @@ pub use port_tasks::{
     best_port_task, port_candidates,
 };
 pub use requests::{HTTP_FILTER_WORDS, HttpPortKey, MAX_HTTP_PORTS};
-pub use retry::{Attempt, AttemptEntry, EjectedKey, Ejection, attempt_index};
+pub use responses::{
+    LastClient, MAX_RESPONSES, RESPONSE_BUCKETS, RESPONSE_FIRST_US, Reach, ResponseKey,
+    ResponseStats, response_bucket,
+};
+pub use retry::{
+    Attempt, AttemptEntry, EjectedKey, Ejection, FULL_SHARE, attempt_index, stray, symptom,
+};
 pub use segment::{
     FLOATING, FloatingAddresses, GROUP_BURST, GROUP_VNI, MAX_FLOATING, MAX_MACS, MAX_SEGMENT_LINKS,
     MAX_SEGMENT_NODES, MAX_SEGMENTS, MAX_STATION_NETWORKS, MacKey, Member, MemberKey, STATION,
@@ -443,6 +452,8 @@ mod pod {
         EventAllowance,
         TcpKey,
         TcpStats,
+        ResponseKey,
+        ResponseStats,
         NameKey,
         NameAnswer,
         lane::Config,

@@ -41,8 +41,17 @@ pub struct Attempt {
     pub port: [u8; 2],
     /// 1 once a refusal was withheld from the client; the next one is passed on.
     pub refused: u8,
-    /// Zero.
-    pub pad: u8,
+    /// 0 for a SYN. For a published port's connection that this node did not know: one of
+    /// [`stray`].
+    pub stray: u8,
+}
+
+/// The states of [`Attempt::stray`].
+pub mod stray {
+    /// Its segment went to the hash's first choice.
+    pub const SENT: u8 = 1;
+    /// That task does not have the connection, so the next segment goes to the second choice.
+    pub const RESET: u8 = 2;
 }
 
 /// Key of map `EJECTIONS` (LRU hash): a port of a backend.
@@ -53,11 +62,45 @@ pub struct EjectedKey {
     pub task: u64,
     /// TCP port, network order bytes.
     pub port: [u8; 2],
+    /// 1: the entry is the daemon's verdict on the whole task, and `port` is zero.
+    pub is_verdict: u8,
     /// Zero.
-    pub pad: [u8; 6],
+    pub pad: [u8; 5],
 }
 
-/// Value of map `EJECTIONS`: a backend's port that refused a connection or did not answer one. Map
+impl EjectedKey {
+    /// The key of a TCP port, in network order.
+    #[inline(always)]
+    pub const fn of_port(task: u64, port: [u8; 2]) -> EjectedKey {
+        EjectedKey { task, port, is_verdict: 0, pad: [0; 5] }
+    }
+
+    /// The key of the verdict on a task.
+    #[inline(always)]
+    pub const fn of_task(task: u64) -> EjectedKey {
+        EjectedKey { task, port: [0; 2], is_verdict: 1, pad: [0; 5] }
+    }
+}
+
+/// An [`Ejection::share`] of this size would be the whole. Each choice draws a lot below it.
+pub const FULL_SHARE: u8 = 16;
+
+/// The values of [`Ejection::symptom`].
+pub mod symptom {
+    /// The task has stopped responding. Even UDP flows leave it while its share is zero.
+    pub const SILENT: u8 = 1;
+    /// It resets or closes connections, or returns errors.
+    pub const FAILING: u8 = 2;
+    /// Its packets are lost.
+    pub const LOSSY: u8 = 3;
+    /// It is slow.
+    pub const SLOW: u8 = 4;
+    /// It is suspiciously fast. Its share applies only where loads are compared.
+    pub const HASTY: u8 = 5;
+}
+
+/// Value of map `EJECTIONS`: a backend's port that refused a connection or did not answer one, or
+/// a verdict on a task, which applies until `until`. Map
 /// `EJECTED_UNTIL` (array of one `u64`) holds the monotonic time, ns, until which at least one of
 /// these entries has an effect.
 #[repr(C)]
@@ -72,6 +115,10 @@ pub struct Ejection {
     pub total: u64,
     /// SYNs in a row without an answer.
     pub consecutive_unanswered: u32,
+    /// Of a verdict: the task keeps a turn if the lot is below this.
+    pub share: u8,
+    /// Of a verdict: one of [`symptom`].
+    pub symptom: u8,
     /// Zero.
-    pub pad: u32,
+    pub pad: [u8; 2],
 }

@@ -172,8 +172,10 @@ pub struct PublishedPort {
     pub by_address: u8,
     /// How long a new TCP connection waits for a backend; 0: it is refused.
     pub wait_seconds: u8,
+    /// 1: a connection never leaves the hash's first choice because of its load.
+    pub ignores_load: u8,
     /// Zero.
-    pub pad: [u8; 2],
+    pub pad: u8,
     /// The tasks of the service's canaries, then its own; unused ones are zero. The tasks
     /// themselves are in map `PORT_TASKS`.
     pub subsets: [PortSubset; MAX_SUBSETS],

@@ -5,7 +5,7 @@ use aya::{Ebpf, EbpfLoader};
 use parking_lot::Mutex;
 
 /// Maps that are made smaller, so that many copies fit in memory and are quick to read completely.
-const SMALL: [&str; 10] = [
+const SMALL: [&str; 12] = [
     "FLOWS",
     "HALF_OPEN",
     "UDP_FORWARD",
@@ -14,6 +14,8 @@ const SMALL: [&str; 10] = [
     "AFFINITIES",
     "ROUND_ROBIN",
     "EXPECTED_REPLY",
+    "REFUSALS",
+    "RESPONSES",
     "TCP_STATS",
     "TRAFFIC",
 ];

@@ -554,5 +554,5 @@ fn flow_key(from: SocketAddr, to: SocketAddr) -> FlowKey {
 }
 
 fn ejected_key(task: u64, port: u16) -> EjectedKey {
-    EjectedKey { task, port: port.to_be_bytes(), pad: [0; 6] }
+    EjectedKey::of_port(task, port.to_be_bytes())
 }

@@ -1,14 +1,13 @@
 //! Choice of a backend. For VIPs the default is the less loaded of two random backends; services
-//! with options use [`choice`]. For published ports it is a hash of the flow.
+//! with options use [`choice`]. Published ports use [`crate::port_choice`].
 //!
 //! Socket programs choose inline. Packet programs have too little stack for that. They call a
 //! global function, which the verifier checks once, and pass its arguments and result through the
 //! map [`CHOOSE_CALL`].
 use aya_ebpf::{macros::map, maps::PerCpuArray};
 use shoal_maps::{
-    Address, BACKEND_GROUP, Backend, BackendGroup, BackendKey, BackendStats, CANDIDATES,
-    IngressTask, PortCandidates, PortTasksKey, PublishedPort, Vip, backend_seal, best_port_task,
-    client_hash, flow_hash, mix, port_candidates,
+    Address, BACKEND_GROUP, Backend, BackendGroup, BackendKey, BackendStats, FULL_SHARE, Vip,
+    backend_seal, flow_hash,
 };
 
 use crate::{
@@ -20,7 +19,7 @@ use crate::{
 
 /// Number of further slots, or of further tasks of a published port, that are tried when no
 /// candidate is healthy.
-const EXTRA_CANDIDATES: u32 = 8;
+pub(crate) const EXTRA_CANDIDATES: u32 = 8;
 /// Added to the load of an ejected candidate: more connections than a backend can have open.
 const EJECTED: i64 = 1 << 40;
 /// Added to the load of an ejected backend that is not a candidate, so that it is chosen last.
@@ -111,33 +110,38 @@ impl Chosen {
         is_of_vip.then_some(Backend { address, task, stats, seal })
     }
 
-    /// Returns its load. If it is `one_of_two` candidates, what another node has reported counts one
-    /// less afterwards: only a new connection brings a new report, and a backend that always lost
-    /// would get none.
     #[inline(always)]
     fn load(&self, one_of_two: bool) -> Load {
+        self.stats().map_or(Load::default(), |stats| Load::of(stats, one_of_two))
+    }
+}
+
+/// Connections of a backend.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Load {
+    /// Those of other nodes included.
+    pub(crate) open: i64,
+    /// All that this node has sent to it.
+    total: i64,
+}
+
+impl Load {
+    /// Returns a task's load. If it is `one_of_two` candidates, what another node has reported counts
+    /// one less afterwards: only a new connection brings a new report, and a backend that always
+    /// lost would get none.
+    #[inline(always)]
+    pub(crate) fn of(stats: *mut BackendStats, one_of_two: bool) -> Load {
         // SAFETY: fields of a live entry. If two CPUs write, one change is lost, which does no harm.
-        self.stats().map_or(Load::default(), |stats| unsafe {
+        unsafe {
             let others = (&raw const (*stats).others).read_volatile();
             if one_of_two && others > 0 && (*stats).accepted <= 0 {
                 (&raw mut (*stats).others).write_volatile(others - 1);
             }
             let open = (*stats).active + i64::from(others);
             Load { open, total: (*stats).connections as i64 }
-        })
+        }
     }
-}
 
-/// Connections of a backend.
-#[derive(Clone, Copy, Default)]
-struct Load {
-    /// Those of other nodes included.
-    open: i64,
-    /// All that this node has sent to it.
-    total: i64,
-}
-
-impl Load {
     /// Compares the open connections and, if they are equal, the total ones, so that successive
     /// short connections are spread evenly, too. Computed without branches, because the verifier
     /// would check all the code behind each of them again.
@@ -218,7 +222,7 @@ pub(crate) fn choose_for_socket(
     let chosen = choose(vip, wanted, &mut { Keys::EMPTY }, |_, wanted, slots, _| {
         let [first, second] = address.halves();
         let candidates = u64::from(slots.first) << 32 | u64::from(slots.second);
-        let port = u64::from(u16::from_ne_bytes(wanted.port));
+        let port = u64::from(u16::from_ne_bytes(wanted.port)) | u64::from(wanted.protocol) << 16;
         shoal_pick_healthy(first, second, candidates, slots.next, port)
     })?;
     record_choice(chosen.backend, wanted);
@@ -226,7 +230,8 @@ pub(crate) fn choose_for_socket(
 }
 
 /// Calls [`pick_healthy`] for a socket, which excludes no task. The function is global, so that the
-/// verifier checks it once and by itself. Such a function takes only numbers.
+/// verifier checks it once and by itself. Such a function takes only numbers. `port` has the
+/// protocol above its 16 bits.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn shoal_pick_healthy(
@@ -237,8 +242,9 @@ extern "C" fn shoal_pick_healthy(
     port: u64,
 ) -> u64 {
     let Some(vip) = found!(VIPS, &Address::of_halves([first, second])) else { return 0 };
+    let protocol = (port >> 16) as u8;
     let port = (port as u16).to_ne_bytes();
-    let wanted = Wanted { excluded: 0, client: 0, flow: 0, protocol: TCP, port, closed_subsets: 0 };
+    let wanted = Wanted { excluded: 0, client: 0, flow: 0, protocol, port, closed_subsets: 0 };
     let slots = Slots { first: (candidates >> 32) as u32, second: candidates as u32, next };
     pick_healthy(vip, &wanted, &slots, &mut { Keys::EMPTY.backend })
 }
@@ -264,7 +270,7 @@ fn choose(
     } else {
         choice::candidates(vip, wanted, &mut keys.choice)?
     };
-    let all_eligible = wanted.excluded == 0 && (wanted.protocol != TCP || health::none_ejected());
+    let all_eligible = wanted.excluded == 0 && health::none_ejected();
     let chosen = if all_eligible {
         less_loaded(vip, slots, &mut keys.backend)?
     } else {
@@ -325,8 +331,12 @@ fn less_loaded(vip: &'static Vip, slots: Slots, key: &mut BackendKey) -> Option<
 #[inline(always)]
 fn pick_healthy(vip: &'static Vip, wanted: &Wanted, slots: &Slots, key: &mut BackendKey) -> u64 {
     let worst = Load { open: WORST, total: 0 };
-    let (count, mut best) = (vip.count.max(1), Best { slot: 0, load: worst });
+    let count = vip.count.max(1);
     let are_two = slots.first != slots.second;
+    // A client with affinity keeps its task while that has any share.
+    let lot =
+        if vip.choice.affinity != 0 && !are_two { 0 } else { random::below(FULL_SHARE.into()) };
+    let mut best = Best { slot: 0, load: worst, lot: lot as u8 };
     best.consider(vip, slots.first, wanted, EJECTED, are_two, key);
     best.consider(vip, slots.second, wanted, EJECTED, are_two, key);
     if best.load.open >= EJECTED {
@@ -343,6 +353,8 @@ struct Best {
     slot: u64,
     /// Its load, with the penalty for an ejected one.
     load: Load,
+    /// See [`health::is_avoided`].
+    lot: u8,
 }
 
 impl Best {
@@ -363,11 +375,12 @@ impl Best {
             return;
         };
         let mut load = Chosen::of(other).load(one_of_two);
-        if health::is_ejected(other.task, wanted.port) {
+        if health::is_avoided(other.task, wanted.port, wanted.protocol, self.lot, one_of_two) {
             load.open += ejected;
         }
         if load.is_less_than(self.load) {
-            *self = Best { slot: u64::from(slot) + 1, load };
+            self.slot = u64::from(slot) + 1;
+            self.load = load;
         }
     }
 }
@@ -396,76 +409,6 @@ fn group(vip: &'static Vip, slot: u32, key: &mut BackendKey) -> Option<&'static 
 #[inline(always)]
 fn in_group(group: &'static BackendGroup, slot: u32) -> Option<&'static Backend> {
     Some(&group[(slot % BACKEND_GROUP) as usize]).filter(|backend| backend.task != 0)
-}
-
-/// Chooses the task for a client's flow to a published port. Returns it with its key in
-/// `INGRESS_TASKS`. The hash omits the node's own address, so that a flow reaches the same task
-/// through every node. Returns `None` if there is none, or while the tasks are being replaced.
-#[inline(always)]
-pub(crate) fn port_task(
-    port: &PublishedPort,
-    packet: &Packet<'_>,
-) -> Option<(u32, &'static IngressTask)> {
-    if port.backends == 0 {
-        return None;
-    }
-    let key = if port.host_task != 0 {
-        port.host_task
-    } else {
-        // With affinity the hash omits the client's port.
-        let hash = if port.affinity != 0 { client(packet) } else { flow(packet) };
-        healthy_port_task(port, hash, packet.opens().into()) as u32
-    };
-    Some((key, found!(INGRESS_TASKS, &key)?))
-}
-
-/// Returns the key of the task that a hash selects. If the packet opens a connection and that task
-/// is ejected on this node, selects a healthy one instead. Not inlined, since `from_uplink` has no
-/// stack left for it.
-#[inline(never)]
-fn healthy_port_task(port: &PublishedPort, hash: u64, opens: u64) -> u64 {
-    let own = selected(port, hash);
-    if opens == 0 || health::none_ejected() || is_healthy(port, own) {
-        return own;
-    }
-    for step in 1..=EXTRA_CANDIDATES {
-        let other = selected(port, mix(hash.wrapping_add(u64::from(step))));
-        if is_healthy(port, other) {
-            return other;
-        }
-    }
-    own
-}
-
-#[inline(always)]
-fn is_healthy(port: &PublishedPort, key: u64) -> bool {
-    let task = found!(INGRESS_TASKS, &(key as u32));
-    task.is_none_or(|task| !health::is_ejected(task.task, port.target_port))
-}
-
-#[inline(always)]
-fn selected(port: &PublishedPort, hash: u64) -> u64 {
-    let PortCandidates { subset, first, count } = port_candidates(&port.subsets, hash);
-    shoal_port_task(port.service, subset, first, count, hash)
-}
-
-/// Returns the key of the candidate with the highest score, or 0. The function is global, so that
-/// the verifier checks its loop once and by itself.
-#[unsafe(no_mangle)]
-#[inline(never)]
-extern "C" fn shoal_port_task(service: u64, subset: u32, first: u32, count: u32, hash: u64) -> u64 {
-    let key = PortTasksKey { service, subset, group: first / CANDIDATES };
-    let Some(tasks) = found!(PORT_TASKS, &key) else { return 0 };
-    let best = best_port_task(tasks, first % CANDIDATES, count, hash);
-    // SAFETY: a field of the entry.
-    let of = unsafe { (&raw const tasks.service).read_volatile() };
-    if of == service { best.into() } else { 0 }
-}
-
-/// Hash of the client's address.
-#[inline(always)]
-fn client(packet: &Packet<'_>) -> u64 {
-    client_hash(&packet.source)
 }
 
 /// Hash of the client's address, the ports and the protocol.

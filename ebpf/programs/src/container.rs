@@ -22,15 +22,15 @@ use crate::{
     balance::{self, Wanted},
     canaries,
     counters::{self, Direction},
-    deliver, egress, events,
+    deliver, egress, events, exchanges,
     flows::{self, Entry},
     fragments, geneve, load,
     maps::{self, found},
     mss,
-    packet::{Packet, Syn, TCP},
+    packet::{Packet, Syn, TCP, UDP},
     ping, plain, policy, retry,
     rewrite::{self, End},
-    segment, tail_calls, too_big,
+    segment, strays, tail_calls, too_big,
 };
 
 /// Handles one packet.
@@ -71,6 +71,7 @@ fn route(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
             return forward(packet, sender, true);
         }
         Some(flow) if flows::is(flow, FlowAction::Retried) && retry::is_retried(packet, flow)? => {
+            exchanges::from_client(packet);
             to_retry_backend(packet, retry::retry_unanswered(packet)?.unwrap_or(flow))?;
         }
         _ => match maps::vip(&packet.destination) {
@@ -84,16 +85,21 @@ fn route(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> {
             Some(vip)
                 if vip.count == 0 && packet.protocol == TCP && vip.choice.wait_seconds == 0 =>
             {
+                if packet.opens() {
+                    exchanges::shoal_count_refusal(vip.service);
+                }
                 return Err(tail_calls::reset(packet, DropReason::NoBackend));
             }
             Some(_) => return Err(tail_calls::tail_call(packet, SERVICE)),
             None if packet.syn()? == Some(Syn::Request) => {
                 forget_vip(packet)?;
+                exchanges::begin_at_socket(packet);
                 if let Some(flow) = retry::record_attempt(packet)? {
                     to_retry_backend(packet, flow)?;
                 }
             }
-            None => {}
+            None if packet.protocol == UDP => drop(exchanges::begin_at_socket(packet)),
+            None => exchanges::from_client(packet),
         },
     }
     forward(packet, sender, false)
@@ -112,6 +118,7 @@ pub(crate) fn to_service(ctx: &TcContext) -> Result<i32, Refusal> {
         return Err(DropReason::NoEndpoint.into());
     };
     let length = packet.length;
+    exchanges::from_client(&packet);
     let known = Entry::of(&packet)?.find();
     to_vip(&mut packet, vip, known, sender)?;
     let action = forward(&mut packet, sender, false)?;
@@ -159,6 +166,7 @@ fn forward(packet: &mut Packet<'_>, sender: &Endpoint, is_answer: bool) -> Resul
         }
         _ => {
             retry::handle_syn_answer(packet, sender.task)?;
+            exchanges::from_task(packet, sender.task);
             deliver::into_container(packet, receiver)
         }
     }
@@ -268,6 +276,9 @@ fn choose(packet: &Packet<'_>, vip: &Vip, sender: &Endpoint) -> Result<Address, 
     if packet.syn()? == Some(Syn::Request) {
         retry::record_assignment(packet, &packet.destination, backend.task, port)?;
     }
+    if packet.opens() || protocol != TCP {
+        exchanges::begin(packet, backend.task, port);
+    }
     events::packet(packet, EventHook::Container, EventVerdict::Forwarded, backend.task);
     Ok(backend.address)
 }
@@ -289,10 +300,13 @@ pub(crate) fn mesh_reply(packet: &mut Packet<'_>, flow: &Flow) -> Result<i32, Re
     rewrite::port(packet, End::Source, flow.port)?;
     if flow.node == Address::NONE {
         retry::handle_syn_answer(packet, flow.task)?;
+        strays::handle_reset(packet, flow.task)?;
+        exchanges::from_task(packet, flow.task);
         return egress::to_client(packet, flow.ingress_task);
     }
     if packet.syn()?.is_some() {
         mss::clamp(packet, config)?;
+        load::write_for_entry_node(packet, flow.ingress_task);
     }
     // The VNI names the replying task, because the client's node may have moved the connection to
     // another task.

@@ -11,11 +11,15 @@
 //! A half-open backend gets one connection at a time. An ejected one is chosen only if there is no
 //! other. The result of a connection that was opened before an ejection neither ends nor prolongs
 //! that ejection.
-use shoal_maps::EjectedKey;
+//!
+//! The daemon judges what happens after the handshake, and adds its verdicts to the same table. A
+//! task with a verdict counts as ejected, at all of its ports, for each choice whose lot it loses.
+use shoal_maps::{EjectedKey, symptom};
 
 use crate::{
     flows::now,
     maps::{EJECTED_UNTIL, EJECTIONS, found},
+    packet::TCP,
 };
 
 const SECOND: u64 = 1_000_000_000;
@@ -43,10 +47,43 @@ pub(crate) enum Failure {
     Unanswered,
 }
 
-/// Whether the backend's port is to be avoided. Call only when not [`none_ejected`].
+/// Whether a new connection should avoid the backend: its TCP port is ejected, or a verdict takes
+/// this turn from it.
 #[inline(always)]
-pub(crate) fn is_ejected(task: u64, port: [u8; 2]) -> bool {
-    found!(EJECTIONS, &key(task, port)).is_some_and(|ejection| now() < ejection.until)
+pub(crate) fn is_avoided(
+    task: u64,
+    port: [u8; 2],
+    protocol: u8,
+    lot: u8,
+    compares_loads: bool,
+) -> bool {
+    let mut key = EjectedKey::of_port(task, port);
+    let now = now();
+    if protocol == TCP && found!(EJECTIONS, &key).is_some_and(|ejection| now < ejection.until) {
+        return true;
+    }
+    // The same key is changed, because the callers have no stack for another.
+    key.port = [0; 2];
+    key.is_verdict = 1;
+    found!(EJECTIONS, &key).is_some_and(|verdict| {
+        now < verdict.until
+            && lot >= verdict.share
+            && (compares_loads || verdict.symptom != symptom::HASTY)
+    })
+}
+
+/// Whether the task has stopped responding, so that its UDP flows should choose again.
+#[inline(always)]
+pub(crate) fn is_silent(task: u64) -> bool {
+    !none_ejected() && shoal_is_silent(task) != 0
+}
+
+/// Global, so that the verifier checks it once.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_is_silent(task: u64) -> u64 {
+    let Some(verdict) = found!(EJECTIONS, &EjectedKey::of_task(task)) else { return 0 };
+    u64::from(verdict.symptom == symptom::SILENT && verdict.share == 0 && now() < verdict.until)
 }
 
 /// Whether no backend at all was ejected recently. Then this one word is all that is read.
@@ -66,7 +103,7 @@ pub(crate) fn record_connection(task: u64, port: [u8; 2]) {
 
 #[inline(never)]
 fn try_half_open(task: u64, port: [u8; 2]) -> u64 {
-    let Some(slot) = EJECTIONS.get_ptr_mut(&key(task, port)) else { return 0 };
+    let Some(slot) = EJECTIONS.get_ptr_mut(&EjectedKey::of_port(task, port)) else { return 0 };
     let now = now();
     // SAFETY: plain integers of a live value. Two connections at the same moment may both go to the
     // backend.
@@ -88,7 +125,7 @@ pub(crate) fn accepted(task: u64, port: [u8; 2], since: u64) {
 
 #[inline(never)]
 fn restore(task: u64, port: [u8; 2], since: u64) -> u64 {
-    let Some(slot) = EJECTIONS.get_ptr_mut(&key(task, port)) else { return 0 };
+    let Some(slot) = EJECTIONS.get_ptr_mut(&EjectedKey::of_port(task, port)) else { return 0 };
     // SAFETY: plain integers of a live value.
     unsafe {
         if since >= (*slot).at {
@@ -102,7 +139,7 @@ fn restore(task: u64, port: [u8; 2], since: u64) -> u64 {
 /// Ejects a backend that refused a connection opened at `since`, or did not answer it.
 #[inline(never)]
 pub(crate) fn eject(task: u64, port: [u8; 2], since: u64, failure: Failure) -> u64 {
-    let (key, now) = (key(task, port), now());
+    let (key, now) = (EjectedKey::of_port(task, port), now());
     let mut ejection = found!(EJECTIONS, &key).copied().unwrap_or_default();
     if ejection.until != 0 && since < ejection.at {
         return 0;
@@ -136,9 +173,4 @@ pub(crate) fn eject(task: u64, port: [u8; 2], since: u64, failure: Failure) -> u
         }
     }
     1
-}
-
-#[inline(always)]
-fn key(task: u64, port: [u8; 2]) -> EjectedKey {
-    EjectedKey { task, port, pad: [0; 6] }
 }

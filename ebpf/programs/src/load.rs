@@ -14,6 +14,7 @@ use shoal_maps::Endpoint;
 
 use crate::{
     counters,
+    maps::found,
     packet::{Packet, TCP_CHECKSUM, TCP_OPTIONS, TCP_URGENT},
     rewrite,
 };
@@ -37,6 +38,43 @@ pub(crate) fn write_to_syn_ack(packet: &Packet<'_>, task: &Endpoint) {
 pub(crate) fn read_from_syn_ack(packet: &Packet<'_>, task: &Endpoint) {
     if packet.accepts() {
         read_load(packet.skb(), packet.transport, task.stats, task.task);
+    }
+}
+
+/// The same as [`write_to_syn_ack`] for a published port's task with this key.
+#[inline(always)]
+pub(crate) fn write_for_entry_node(packet: &Packet<'_>, key: u32) {
+    if packet.accepts()
+        && let Some(task) = found!(INGRESS_TASKS, &key)
+    {
+        write_load(packet.skb(), packet.transport, task.stats, task.task);
+    }
+}
+
+/// Stores the load in the SYN-ACK of a published port's task, and removes it from the packet: the
+/// client outside must not learn it.
+#[inline(always)]
+pub(crate) fn take_at_entry_node(packet: &Packet<'_>, key: u32) {
+    if packet.accepts() {
+        take_load(packet.skb(), packet.transport, key);
+    }
+}
+
+/// Not inlined, as below.
+#[inline(never)]
+fn take_load(skb: *mut __sk_buff, transport: u32, key: u32) {
+    let ctx = TcContext::new(skb);
+    let packet = Packet::unread(&ctx);
+    let at = transport + TCP_URGENT;
+    let Ok(load) = packet.load::<[u8; 2]>(at) else { return };
+    if load == [0; 2] {
+        return;
+    }
+    if rewrite::word(&packet, transport + TCP_CHECKSUM, load, [0; 2], 0).is_ok() {
+        let _ = packet.store(at, [0_u8; 2]);
+    }
+    if let Some(task) = found!(INGRESS_TASKS, &key) {
+        shoal_store_load(task.stats, task.task, u16::from_be_bytes(load).into());
     }
 }
 

@@ -9,7 +9,7 @@ use shoal_maps::{
 };
 
 use crate::{
-    Refusal, clients, control, deliver, egress,
+    Refusal, clients, control, deliver, egress, exchanges,
     flows::{self, Entry},
     fragments,
     geneve::{self, Inner},
@@ -20,7 +20,7 @@ use crate::{
     plain::receive::{NOT_PLAIN, of_mesh},
     policy, retry,
     rewrite::{self, End},
-    source, tail_calls,
+    source, strays, tail_calls,
 };
 
 /// Handles one packet.
@@ -66,6 +66,7 @@ pub(crate) fn to_container(packet: &mut Packet<'_>, sender: &Endpoint) -> Result
             }
         }
         retry::handle_syn_answer(packet, sender.task)?;
+        exchanges::from_task(packet, sender.task);
         load::read_from_syn_ack(packet, sender);
     } else if ping::is_icmp(packet) {
         return Err(tail_calls::tail_call(packet, ICMP_OVERLAY));
@@ -232,7 +233,11 @@ fn to_client(packet: &mut Packet<'_>, key: u32) -> Result<i32, Refusal> {
     };
     let ifindex = flow.ingress_task;
     // The reply may be a late one, of a task that the connection was moved away from.
-    retry::handle_syn_answer(packet, found!(INGRESS_TASKS, &key).map_or(0, |task| task.task))?;
+    let task = found!(INGRESS_TASKS, &key).map_or(0, |task| task.task);
+    retry::handle_syn_answer(packet, task)?;
+    strays::handle_reset(packet, task)?;
+    load::take_at_entry_node(packet, key);
+    exchanges::from_task(packet, task);
     unwrap(packet)?;
     egress::to_client(packet, ifindex)
 }

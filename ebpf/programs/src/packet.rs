@@ -50,9 +50,9 @@ pub(crate) const ICMP_CHECKSUM: u32 = 2;
 struct Tcp {
     source_port: [u8; 2],
     destination_port: [u8; 2],
-    _sequence: [u8; 4],
+    sequence: [u8; 4],
     _acknowledgement: [u8; 4],
-    _data_offset: u8,
+    data_offset: u8,
     flags: u8,
 }
 
@@ -102,6 +102,10 @@ pub(crate) struct Packet<'a> {
     pub(crate) protocol: u8,
     /// TCP's flags; zero for other protocols.
     pub(crate) flags: u8,
+    /// TCP's sequence number, in network order.
+    pub(crate) sequence: u32,
+    /// Whether this is a datagram, or a segment with a payload.
+    pub(crate) has_data: bool,
     pub(crate) v6: bool,
     /// Whether this is a fragment, including the first one; see `fragments`.
     pub(crate) fragment: bool,
@@ -131,6 +135,8 @@ impl<'a> Packet<'a> {
             destination_port: [0; 2],
             protocol: 0,
             flags: 0,
+            sequence: 0,
+            has_data: false,
             v6: false,
             fragment: false,
             later: false,
@@ -175,6 +181,7 @@ impl<'a> Packet<'a> {
         self.base = base;
         // These values may be left from an outer packet, which was read before.
         (self.ports, self.flags) = (false, 0);
+        self.has_data = false;
         let start: [u8; 2] = self.load(base)?;
         match start[0] >> 4 {
             4 => self.read_v4()?,
@@ -220,12 +227,17 @@ impl<'a> Packet<'a> {
             let tcp: Tcp = self.load(self.transport)?;
             (self.source_port, self.destination_port) = (tcp.source_port, tcp.destination_port);
             self.flags = tcp.flags;
+            self.sequence = u32::from_ne_bytes(tcp.sequence);
+            // The sign of the difference. A comparison would double the verifier's work.
+            let headers = self.transport + u32::from(tcp.data_offset >> 4) * 4;
+            self.has_data = headers.wrapping_sub(end) >> 31 != 0;
             self.ports = true;
         } else if self.protocol == UDP {
             if self.transport + 8 > end {
                 return Err(DropReason::Malformed.into());
             }
             [self.source_port, self.destination_port] = self.load(self.transport)?;
+            self.has_data = true;
             self.ports = true;
         }
         Ok(())

@@ -151,7 +151,8 @@ pub(crate) fn handle_syn_answer(packet: &Packet<'_>, from: u64) -> Result<(), Re
     // SAFETY: a value of the map: plain integers.
     let attempt = unsafe { &mut *attempt };
     let sequence = attempt.sequence;
-    if attempt.task == 0 || acknowledged.wrapping_sub(sequence).wrapping_sub(1) > MAX_SYN_DATA {
+    let is_open = attempt.task != 0 && attempt.stray == 0;
+    if !is_open || acknowledged.wrapping_sub(sequence).wrapping_sub(1) > MAX_SYN_DATA {
         return Ok(());
     }
     if from != 0 && from != attempt.task {
@@ -331,17 +332,21 @@ pub(crate) fn reply(packet: &mut Packet<'_>, flow: &Flow) -> Result<(), Refusal>
 /// retransmission.
 #[inline(never)]
 fn insert_attempt(key: &FlowKey, attempt: &Attempt) -> u64 {
-    let Some(entry) = ATTEMPTS.get_ptr_mut(wrap(attempt_index(key), &LAST_ATTEMPT)) else {
-        return 1;
-    };
+    let Some(entry) = attempt_entry(key) else { return 1 };
     // SAFETY: plain integers of an array's entry. If two CPUs write it at once, the result may be a
     // mixture of two flows. Its sequence number then belongs to neither.
     let known = unsafe { &mut *entry };
-    if known.key == *key && known.attempt.sequence == attempt.sequence {
+    if known.key == *key && known.attempt.sequence == attempt.sequence && known.attempt.stray == 0 {
         return 0;
     }
     *known = AttemptEntry { key: *key, attempt: *attempt };
     1
+}
+
+/// The entry at a flow's index, whichever flow has it.
+#[inline(always)]
+pub(crate) fn attempt_entry(key: &FlowKey) -> Option<*mut AttemptEntry> {
+    ATTEMPTS.get_ptr_mut(wrap(attempt_index(key), &LAST_ATTEMPT))
 }
 
 /// The attempt of a flow, unless another flow has replaced it.
@@ -355,9 +360,7 @@ pub(crate) fn attempt(key: &FlowKey) -> Option<*mut Attempt> {
 /// bytes.
 #[inline(never)]
 fn find_attempt(key: &FlowKey) -> *mut Attempt {
-    let Some(entry) = ATTEMPTS.get_ptr_mut(wrap(attempt_index(key), &LAST_ATTEMPT)) else {
-        return null_mut();
-    };
+    let Some(entry) = attempt_entry(key) else { return null_mut() };
     // SAFETY: plain integers of an array's entry.
     unsafe { if (*entry).key == *key { &raw mut (*entry).attempt } else { null_mut() } }
 }
@@ -381,7 +384,7 @@ fn classify_syn(key: &FlowKey, sequence: u32) -> u64 {
     let Some(attempt) = attempt(key) else { return SynStatus::New as u64 };
     // SAFETY: plain integers of an array's entry.
     let attempt = unsafe { *attempt };
-    if attempt.sequence != sequence {
+    if attempt.sequence != sequence || attempt.stray != 0 {
         return SynStatus::New as u64;
     }
     if attempt.task == 0 {
@@ -399,7 +402,7 @@ fn classify_syn(key: &FlowKey, sequence: u32) -> u64 {
 /// Returns the record of the socket that sent a packet. The kernel knows the socket until the
 /// packet leaves the host. `None` if the socket is not connected through a VIP.
 #[inline(always)]
-fn socket(packet: &Packet<'_>) -> Option<*mut SocketVip> {
+pub(crate) fn socket(packet: &Packet<'_>) -> Option<*mut SocketVip> {
     // SAFETY: a field of the context, read whole; the kernel checks the pointer.
     let socket = unsafe { (&raw const (*packet.skb()).__bindgen_anon_2.sk).read_volatile() };
     records::find(packet.skb().cast(), socket.cast())

@@ -8,13 +8,13 @@ use shoal_maps::{
 };
 
 use crate::{
-    Refusal, balance, by_address, counters, deliver, egress, events, firewall,
+    Refusal, by_address, counters, deliver, egress, events, exchanges, firewall,
     flows::{self, Entry},
     fragments, geneve, health,
     maps::found,
     masquerade_ports, mss, overlay,
     packet::{Packet, TCP},
-    ping, plain, ports, retry, route, source, tail_calls, too_big, vlan,
+    ping, plain, port_choice, ports, retry, route, source, strays, tail_calls, too_big, vlan,
 };
 
 /// Handles one packet, whose link header has so many bytes.
@@ -60,6 +60,7 @@ pub(crate) fn handle(ctx: &TcContext, link_header: u32) -> Result<i32, Refusal> 
     }
     overlay::check_access(&packet, port)?;
     vlan::untag(&packet)?;
+    exchanges::from_client(&packet);
     let assigned = assign(&packet, port, known, is_admitted)?;
     if link_header == 0 {
         // From here on the packet does not pass to the host any more.
@@ -121,15 +122,22 @@ fn assign(
     let open = found.filter(is_forward);
     if let Some(flow) = open
         && !opening
+        && (packet.protocol == TCP || !health::is_silent(flow.task))
         && let Some(task) = found!(INGRESS_TASKS, &flow.ingress_task)
     {
         entry.update_state(flow, packet.flags, true);
         return Ok(Some((flow.ingress_task, task)));
     }
     let known = open.or_else(|| entry.find_half_open(packet.flags).filter(is_forward));
+    // Only a half-open flow can have gone to a task that does not have the connection.
+    let leaves_task = known.is_some_and(|flow| match packet.protocol {
+        TCP => !opening && open.is_none() && strays::shoal_has_reset_stray(flow.task) != 0,
+        _ => health::is_silent(flow.task),
+    });
     // A retransmitted SYN keeps its task, unless the task has refused it or did not answer.
     if let Some(flow) = known
         && open.is_none()
+        && !leaves_task
         && (!opening || retry::is_pending(packet)?)
         && let Some(task) = found!(INGRESS_TASKS, &flow.ingress_task)
     {
@@ -158,7 +166,7 @@ fn assign(
     {
         return Err(firewall::ask(packet));
     }
-    let Some((chosen, task)) = balance::port_task(port, packet) else {
+    let Some((chosen, task)) = port_choice::task(port, packet, leaves_task) else {
         return if port.backends == 0 { Ok(None) } else { Err(DropReason::NoBackend.into()) };
     };
     let same = known.is_some_and(|flow| {
@@ -180,9 +188,13 @@ fn assign(
             ..Flow::default()
         };
         entry.put_half_open();
+        if !leaves_task {
+            strays::record(packet, port, task.task);
+        }
     }
-    if (!same || open.is_some()) && (opening || packet.protocol != TCP) {
+    if opening && open.is_some() || !same && (opening || packet.protocol != TCP) {
         counters::add_connection(counters::of(task.stats, task.task), 0);
+        exchanges::begin(packet, task.task, task.target(port));
         events::packet(packet, EventHook::Uplink, EventVerdict::Forwarded, task.task);
     }
     if opening {

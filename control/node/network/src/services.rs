@@ -92,10 +92,11 @@ impl<'a> Translator<'a> {
                 BTreeSet::new()
             },
             wait_seconds: wait_seconds.unwrap_or(0),
+            is_direct: service.options.transport == shoal_model::Transport::Direct,
             canaries: canaries.collect(),
             policy: policy_entry(service, access),
         };
-        if self.has_policy || entry.has_options() || entry.wait_seconds != 0 {
+        if self.has_policy || entry.has_options() || entry.wait_seconds != 0 || entry.is_direct {
             lb.services.push(entry);
         }
     }

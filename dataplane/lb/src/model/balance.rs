@@ -1,17 +1,16 @@
 //! Choice of a backend.
 use super::{
-    Packet, Syn,
+    Packet,
+    health::Turn,
     names::{ip, port},
     packet::TCP,
     run::Run,
 };
-use shoal_maps::{Backend, BackendStats, IngressTask, PortTasksKey, PublishedPort, Vip};
+use shoal_maps::{Backend, BackendStats, FULL_SHARE, Vip};
 
 /// Number of further slots that are searched if neither candidate is healthy, and of further
 /// choices for a published port.
-const EXTRA_CANDIDATES: u32 = 8;
-/// Maximum number of a published port's tasks that are compared for a flow.
-const COMPARED: u32 = 64;
+pub(crate) const EXTRA_CANDIDATES: u32 = 8;
 
 /// The connection that a backend is chosen for.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +43,7 @@ pub(crate) struct Slots {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Health {
     Healthy,
-    /// It refused a connection to the port, or did not answer one.
+    /// It refused a connection to the port, or did not answer one, or a verdict takes its turn.
     Ejected,
     Excluded,
 }
@@ -70,18 +69,31 @@ impl<'a> Run<'a> {
             [Some(one), None] | [None, Some(one)] => [one; 2],
             [Some(a), Some(b)] => [a, b],
         };
-        let rank = |backend: &Backend| (self.health(backend, wanted), self.load(backend.task));
-        let (best, other) = if rank(b) < rank(a) { (b, a) } else { (a, b) };
-        let health = self.health(best, wanted);
+        // A client with affinity keeps its task while that has any share.
+        let draws = self.has_verdicts() && (vip.choice.affinity == 0 || first != second);
+        let lot = if draws { self.below(FULL_SHARE.into()) as u8 } else { 0 };
+        let further =
+            Turn { port: wanted.port, protocol: wanted.protocol, lot, compares_loads: false };
+        let turn = Turn { compares_loads: first != second, ..further };
+        let rank = |backend: &Backend, turn| {
+            (self.health(backend, wanted.excluded, turn), self.load(backend.task))
+        };
+        let (best, other) = if rank(b, turn) < rank(a, turn) { (b, a) } else { (a, b) };
+        let health = self.health(best, wanted.excluded, turn);
         let more =
             (0..EXTRA_CANDIDATES).filter_map(|step| self.backend(vip, (next + step) % count));
         let healthier = match health {
             Health::Healthy => None,
-            _ => more.filter(|b| self.health(b, wanted) < health).min_by_key(|b| rank(b)),
+            _ => more.filter(|b| rank(b, further).0 < health).min_by_key(|b| rank(b, further)),
         };
         let chosen = healthier.unwrap_or(best);
-        if self.health(chosen, wanted) == Health::Excluded {
+        if chosen.task == wanted.excluded {
             return None;
+        }
+        for candidate in [best, other] {
+            if candidate.task != chosen.task && self.is_avoided(candidate.task, turn) {
+                self.explain_avoided(candidate.task);
+            }
         }
         self.explain(chosen, other, count, healthier.is_some());
         if first != second && candidates.iter().all(Option::is_some) {
@@ -130,10 +142,10 @@ impl<'a> Run<'a> {
         self.contents.backend(vip, slot)
     }
 
-    fn health(&self, backend: &Backend, wanted: &Wanted) -> Health {
-        if backend.task == wanted.excluded {
+    fn health(&self, backend: &Backend, excluded: u64, turn: Turn) -> Health {
+        if backend.task == excluded {
             Health::Excluded
-        } else if wanted.protocol == TCP && self.is_ejected(backend.task, wanted.port) {
+        } else if self.is_avoided(backend.task, turn) {
             Health::Ejected
         } else {
             Health::Healthy
@@ -141,80 +153,17 @@ impl<'a> Run<'a> {
     }
 
     /// Open connections, those of other nodes included, and the total of this node's.
-    fn load(&self, task: u64) -> (i64, u64) {
+    pub(crate) fn load(&self, task: u64) -> (i64, u64) {
         let stats: BackendStats = self.memory.stats.get(&task).copied().unwrap_or_default();
         (stats.active + i64::from(stats.others), stats.connections)
     }
 
     /// What another node has reported of a task counts one less after each comparison.
-    fn discount_load(&mut self, task: u64) {
+    pub(crate) fn discount_load(&mut self, task: u64) {
         if let Some(stats) = self.memory.stats.get_mut(&task).filter(|stats| stats.accepted <= 0) {
             stats.others = stats.others.saturating_sub(1);
         }
     }
-
-    /// Chooses the task for a client's flow to a published port. Returns its key, too.
-    pub(crate) fn port_task(
-        &mut self,
-        published: &PublishedPort,
-        packet: &Packet,
-    ) -> Option<(u32, &'a IngressTask)> {
-        if published.backends == 0 {
-            return None;
-        }
-        let key = published.host_task;
-        if key != 0 {
-            self.step("the port is published on this node only");
-            return Some((key, self.contents.ingress_tasks.get(&key)?));
-        }
-        // With affinity the hash omits the client's port.
-        let hash = if published.affinity != 0 { client(packet) } else { flow(packet) };
-        let own = self.selected(published, hash)?;
-        let contents = self.contents;
-        let task = |key: &u32| contents.ingress_tasks.get(key);
-        let healthy = |key: &u32| {
-            task(key).is_none_or(|task| !self.is_ejected(task.task, published.target_port))
-        };
-        let mut more = (1..=u64::from(EXTRA_CANDIDATES))
-            .filter_map(|step| self.selected(published, mix(hash.wrapping_add(step))));
-        let key = match healthy(&own) || packet.syn() != Some(Syn::Request) {
-            true => own,
-            false => more.find(healthy).unwrap_or(own),
-        };
-        let task = task(&key)?;
-        let (name, count) = (self.context.names.of_task(task.task), published.backends);
-        let client = ip(packet.source);
-        let from = port(packet.source_port);
-        self.step(format!("{name} chosen of {count} by the hash of client {client} port {from}"));
-        Some((key, task))
-    }
-
-    /// The key of the task that a hash selects.
-    fn selected(&self, published: &PublishedPort, hash: u64) -> Option<u32> {
-        let subsets = published.subsets.iter().take(3);
-        let subset = subsets.take_while(|subset| hash >> 33 >= u64::from(subset.until)).count();
-        let count = published.subsets.get(subset)?.count;
-        // Of many tasks only successive ones are compared. After the last task follows the first.
-        let first = match count {
-            0..=COMPARED => 0,
-            _ => (u64::from(hash as u32) * u64::from(count)) >> 32,
-        };
-        let task = |position: u64| {
-            let position = position as u32 % count;
-            let (service, subset) = (published.service, subset as u32);
-            let key = PortTasksKey { service, subset, group: position / COMPARED };
-            let tasks = self.contents.port_tasks.get(&key)?;
-            tasks.tasks.get((position % COMPARED) as usize).copied()
-        };
-        let compared = (first..first + u64::from(count.min(COMPARED))).filter_map(task);
-        compared.max_by_key(|key| (score(hash, *key), *key))
-    }
-}
-
-/// The score of a task for a flow. The flow goes to the task with the highest one.
-fn score(hash: u64, task: u32) -> u64 {
-    let task = u64::from(task).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    (hash ^ task).wrapping_mul(hash | 1) >> 32
 }
 
 /// Hash of the client's address.

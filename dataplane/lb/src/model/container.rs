@@ -358,11 +358,15 @@ impl<'a> Run<'a> {
         ));
         if flow.node == Address::NONE {
             self.handle_syn_answer(packet, flow.task)?;
+            self.handle_stray_reset(packet, flow.task)?;
             return Ok(self.out_to_client(packet));
         }
         self.step(format!("the client connected through node {}", ip(flow.node)));
         if packet.syn().is_some() {
             self.clamp(packet)?;
+            if let Some(task) = self.contents.ingress_tasks.get(&flow.ingress_task) {
+                self.write_load(packet, task.task)?;
+            }
         }
         let vni = FROM_TASK | flow.ingress_task;
         geneve::encapsulate(packet, self.contents.config.overlay, flow.node, vni);

@@ -1,5 +1,7 @@
 //! Health of backends, from the results of this node's last connections.
-use super::{names::port, run::Run};
+use super::{names::port, packet::TCP, run::Run};
+use crate::verdict_of;
+use shoal_judge::{Share, Symptom, Verdict};
 use shoal_maps::EjectedKey;
 
 const SECOND: u64 = 1_000_000_000;
@@ -23,16 +25,67 @@ pub(crate) enum Failure {
     Unanswered,
 }
 
+/// One choice of a backend.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Turn {
+    /// The backend's port, network order.
+    pub(crate) port: [u8; 2],
+    pub(crate) protocol: u8,
+    /// A backend with a verdict keeps the turn if this is below its share.
+    pub(crate) lot: u8,
+    /// Whether the backend would win by having less load than another.
+    pub(crate) compares_loads: bool,
+}
+
 impl Run<'_> {
     /// Whether no backend at all was ejected recently.
     fn none_ejected(&self) -> bool {
         self.memory.ejected_until <= self.context.now
     }
 
-    /// Whether the backend's port is to be avoided.
-    pub(crate) fn is_ejected(&self, task: u64, port: [u8; 2]) -> bool {
-        let ejection = self.memory.ejected.get(&key(task, port));
-        !self.none_ejected() && ejection.is_some_and(|ejection| self.context.now < ejection.until)
+    fn verdict(&self, task: u64) -> Option<Verdict> {
+        let entry = self.memory.ejected.get(&EjectedKey::of_task(task))?;
+        verdict_of(entry, self.context.now).filter(|_| !self.none_ejected())
+    }
+
+    /// Whether any verdict may be in force, so that a lot matters.
+    pub(crate) fn has_verdicts(&self) -> bool {
+        self.memory.ejected.keys().any(|key| key.is_verdict != 0)
+    }
+
+    /// Whether the backend's TCP port is ejected, or a verdict takes this turn from it.
+    pub(crate) fn is_avoided(&self, task: u64, turn: Turn) -> bool {
+        let ejection = self.memory.ejected.get(&key(task, turn.port));
+        let is_ejected = turn.protocol == TCP
+            && !self.none_ejected()
+            && ejection.is_some_and(|ejection| self.context.now < ejection.until);
+        is_ejected
+            || self.verdict(task).is_some_and(|verdict| {
+                !verdict.share.admits(turn.lot.into())
+                    && (turn.compares_loads || verdict.symptom != Symptom::Hasty)
+            })
+    }
+
+    /// Whether the task has stopped responding, so that its UDP flows should choose again.
+    pub(crate) fn is_silent(&self, task: u64) -> bool {
+        self.verdict(task) == Some(Verdict { share: Share::NONE, symptom: Symptom::Silent })
+    }
+
+    /// Says why a backend that [is avoided](Run::is_avoided) lost its turn.
+    pub(crate) fn explain_avoided(&mut self, task: u64) {
+        let name = self.context.names.of_task(task);
+        self.step(match self.verdict(task) {
+            Some(Verdict { symptom: Symptom::Hasty, .. }) => {
+                format!("{name} {}, so its low load earns it no more turns", Symptom::Hasty)
+            }
+            Some(Verdict { share, symptom }) => {
+                format!(
+                    "{name} is avoided: it {symptom}, and keeps {} % of its turns",
+                    share.percent()
+                )
+            }
+            None => format!("{name} is avoided: its port is ejected"),
+        });
     }
 
     /// Records that a new connection goes to a backend. A half-open backend then gets no further
@@ -87,5 +140,5 @@ impl Run<'_> {
 }
 
 fn key(task: u64, port: [u8; 2]) -> EjectedKey {
-    EjectedKey { task, port, pad: [0; 6] }
+    EjectedKey::of_port(task, port)
 }

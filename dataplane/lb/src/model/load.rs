@@ -27,6 +27,21 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Stores the load in the SYN-ACK of a published port's task, and removes it from the packet.
+    pub(crate) fn take_load(&mut self, packet: &mut Packet, task: u64) -> Result<(), Refusal> {
+        if !packet.accepts() {
+            return Ok(());
+        }
+        self.read_load(packet, task)?;
+        let at = packet.transport + URGENT_POINTER;
+        let load: [u8; 2] = packet.load(at)?;
+        if load != [0; 2] {
+            packet.adjust(packet.transport + CHECKSUM, &load, &[0; 2])?;
+            packet.store(at, &[0; 2]);
+        }
+        Ok(())
+    }
+
     /// Stores the load in a SYN-ACK of another node's task.
     pub(crate) fn read_load(&mut self, packet: &Packet, task: u64) -> Result<(), Refusal> {
         if !packet.accepts() {

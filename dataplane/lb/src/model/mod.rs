@@ -35,6 +35,7 @@ mod names;
 mod overlay;
 mod packet;
 mod policy;
+mod port_choice;
 mod ports;
 mod probe;
 mod retry;

@@ -221,10 +221,10 @@ impl Run<'_> {
             }
         }
         // The reply may be a late one, of a task that the connection was moved away from.
-        self.handle_syn_answer(
-            packet,
-            self.contents.ingress_tasks.get(&from).map_or(0, |task| task.task),
-        )?;
+        let task = self.contents.ingress_tasks.get(&from).map_or(0, |task| task.task);
+        self.handle_syn_answer(packet, task)?;
+        self.handle_stray_reset(packet, task)?;
+        self.take_load(packet, task)?;
         geneve::decapsulate(packet);
         Ok(self.out_to_client(packet))
     }

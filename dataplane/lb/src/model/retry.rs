@@ -95,7 +95,8 @@ impl<'a> Run<'a> {
     /// The status of a SYN. Ejects a task that did not answer.
     pub(crate) fn classify_syn(&mut self, packet: &Packet) -> SynStatus {
         let known = self.memory.attempts.get(&packet.key()).copied();
-        let Some(attempt) = known.filter(|a| a.sequence == packet.numbers()[0]) else {
+        let Some(attempt) = known.filter(|a| a.sequence == packet.numbers()[0] && a.stray == 0)
+        else {
             return SynStatus::New;
         };
         if attempt.task == 0 {
@@ -122,7 +123,8 @@ impl<'a> Run<'a> {
         let key = packet.answering();
         let Some(mut attempt) = self.memory.attempts.get(&key).copied() else { return Ok(()) };
         let sequence = attempt.sequence;
-        if attempt.task == 0 || acknowledged.wrapping_sub(sequence).wrapping_sub(1) > MAX_SYN_DATA {
+        let is_open = attempt.task != 0 && attempt.stray == 0;
+        if !is_open || acknowledged.wrapping_sub(sequence).wrapping_sub(1) > MAX_SYN_DATA {
             return Ok(());
         }
         if from != 0 && from != attempt.task {
@@ -287,7 +289,7 @@ impl<'a> Run<'a> {
     /// retransmission.
     fn insert_attempt(&mut self, key: FlowKey, attempt: Attempt) -> bool {
         let known = self.memory.attempts.get(&key);
-        if known.is_some_and(|known| known.sequence == attempt.sequence) {
+        if known.is_some_and(|known| known.sequence == attempt.sequence && known.stray == 0) {
             return false;
         }
         self.memory.record_attempt(key, attempt);

@@ -144,6 +144,7 @@ impl<'a> Run<'a> {
         };
         let usable = |known: &UdpForward| {
             self.endpoint(known.backend).is_some_and(|endpoint| endpoint.task == known.task)
+                && !self.is_silent(known.task)
         };
         let known = self.memory.udp_forward.get(&key).copied().filter(usable);
         let backend = match known {

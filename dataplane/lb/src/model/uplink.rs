@@ -82,8 +82,13 @@ impl<'a> Run<'a> {
             Some(flow) => Some(flow),
             None => self.find_half_open(&key),
         };
+        let leaves_task = known.is_some_and(|flow| match packet.protocol {
+            TCP => !opening && open.is_none() && self.has_reset_stray(packet, flow.task),
+            _ => self.is_silent(flow.task),
+        });
         // A retransmitted SYN keeps its task, unless the task has refused it or did not answer.
         if let Some(flow) = known
+            && !leaves_task
             && (!opening || open.is_none() && self.classify_syn(packet) == SynStatus::Pending)
             && let Some(task) = self.contents.ingress_tasks.get(&flow.ingress_task)
         {
@@ -111,7 +116,7 @@ impl<'a> Run<'a> {
             // The model goes on like the packet that has come back.
             self.step("the first packet of a connection: the host's firewall must admit it");
         }
-        let Some((chosen, task)) = self.port_task(published, packet) else {
+        let Some((chosen, task)) = self.port_task(published, packet, leaves_task) else {
             return match published.backends {
                 0 => Ok(None),
                 _ => dropped(DropReason::NoBackend, "its tasks are being replaced"),
@@ -132,8 +137,11 @@ impl<'a> Run<'a> {
                 ..Flow::default()
             };
             self.put_half_open(key, flow);
+            if !leaves_task {
+                self.record_stray(packet, published, task.task);
+            }
         }
-        if (!same || open.is_some()) && (opening || packet.protocol != TCP) {
+        if opening && open.is_some() || !same && (opening || packet.protocol != TCP) {
             self.memory.count_connection(task.task);
         }
         if opening {

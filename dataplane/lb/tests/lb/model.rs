@@ -144,7 +144,7 @@ fn the_least_loaded_backend_replaces_two_ejected_candidates() {
     names.task("w4", "web.4");
     let mut memory = Memory { ejected_until: u64::MAX, ..Memory::default() };
     for task in ["w1", "w2"] {
-        let key = EjectedKey { task: id(task), port: 80_u16.to_be_bytes(), pad: [0; 6] };
+        let key = EjectedKey::of_port(id(task), 80_u16.to_be_bytes());
         memory.ejected.insert(key, Ejection { until: u64::MAX, ..Ejection::default() });
     }
     memory

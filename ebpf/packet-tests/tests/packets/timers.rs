@@ -41,7 +41,7 @@ pub(crate) fn expire_ejection(tables: &mut Tables, task: u64, port: u16) {
 }
 
 fn set_ejection_end(tables: &mut Tables, task: u64, port: u16, until: u64) {
-    let key = EjectedKey { task, port: port.to_be_bytes(), pad: [0; 6] };
+    let key = EjectedKey::of_port(task, port.to_be_bytes());
     let ejection = tables.ejection(task, port).expect("an ejection");
     let mut ejections = tables.hash::<EjectedKey, Ejection>("EJECTIONS");
     ejections.insert(key, Ejection { until, ..ejection }, 0).expect("EJECTIONS");

@@ -62,6 +62,7 @@ pub(crate) fn handle(ctx: &SockAddrContext, family: Family) -> i32 {
         }
         Err(why) if sockets::keeps_address(ctx, why) => return ALLOW,
         Err(why) => {
+            sockets::count_refusal(vip, why);
             events::refused(ctx, &address, protocol as u8, why);
             return refuse(why);
         }

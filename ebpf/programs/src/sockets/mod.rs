@@ -19,7 +19,7 @@ use shoal_maps::{Address, Caller, CallerKey, DropReason, Vip, caller_cache_index
 
 use crate::{
     balance::{self, Chosen, Wanted},
-    canaries, counters,
+    canaries, counters, exchanges,
     maps::{CALLER_CACHE, CONFIG, found},
     policy,
 };
@@ -79,6 +79,14 @@ pub(crate) fn refuse(why: Unreachable) -> i32 {
         unsafe { bpf_set_retval(-error) };
     }
     REFUSE
+}
+
+/// Counts a refused call, if the VIP's lack of backends is the reason.
+#[inline(always)]
+pub(crate) fn count_refusal(vip: &Vip, why: Unreachable) {
+    if matches!(why, Unreachable::NoBackend) {
+        exchanges::shoal_count_refusal(vip.service);
+    }
 }
 
 /// Chooses a backend of a VIP for the caller.

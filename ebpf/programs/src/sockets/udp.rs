@@ -3,14 +3,14 @@ use aya_ebpf::{EbpfContext, helpers::generated::bpf_get_socket_cookie, programs:
 use shoal_maps::{UdpForward, UdpForwardKey, UdpReverse, UdpReverseKey};
 
 use crate::{
-    counters, events,
+    counters, events, health,
     maps::{self, UDP_FORWARD, UDP_REVERSE, found},
     packet::UDP,
     sockets::{self, ALLOW, Family, peer, refuse},
 };
 
 /// Replaces a VIP by a backend. It is chosen at the socket's first datagram to that VIP and port,
-/// and then kept.
+/// and then kept while it responds.
 #[inline(always)]
 pub(crate) fn send(ctx: &SockAddrContext, family: Family) -> i32 {
     let address = sockets::address(ctx, family);
@@ -33,6 +33,7 @@ pub(crate) fn send(ctx: &SockAddrContext, family: Family) -> i32 {
             }
             Err(why) if sockets::keeps_address(ctx, why) => return ALLOW,
             Err(why) => {
+                sockets::count_refusal(vip, why);
                 events::refused(ctx, &address, UDP, why);
                 return refuse(why);
             }
@@ -71,6 +72,7 @@ pub(crate) fn receive(ctx: &SockAddrContext, family: Family) -> i32 {
 #[inline(always)]
 fn is_backend(forward: &UdpForward) -> bool {
     found!(ENDPOINTS, &forward.backend).is_some_and(|endpoint| endpoint.task == forward.task)
+        && !health::is_silent(forward.task)
 }
 
 #[inline(always)]

@@ -1,11 +1,12 @@
 //! Runs a sequence of events on the model and the kernel, and compares the results.
 use std::{collections::BTreeMap, fmt::Debug, net::IpAddr};
 
+use aya::maps::Array;
 use proptest::{prelude::*, sample::Index};
 use shoal_lb::model::{Arrival, Memory, Names, Program, Route, RunContext, Trace, Verdict, handle};
 use shoal_maps::{
-    Address, Affinity, Attempt, Ejection, FROM_TASK, Flow, FlowKey, FragmentPorts, GENEVE_PORT,
-    LOOPBACK_IFINDEX, Resolved,
+    Address, Affinity, Attempt, CountedTask, EjectedKey, Ejection, FROM_TASK, Flow, FlowKey,
+    FragmentPorts, GENEVE_PORT, LOOPBACK_IFINDEX, Resolved,
 };
 use shoal_packet_tests::{ACK, Family, Frame, Kind, Port, SYN, monotonic};
 
@@ -63,6 +64,8 @@ impl Comparison<'_> {
                     }
                 }
                 Event::Attempt(of, vip) => self.attempt(of, *vip),
+                Event::Verdict(of, share, symptom) => self.verdict(of, *share, *symptom),
+                Event::Load(of, load) => self.report_load(of, *load),
                 Event::Wait(time) => self.wait(*time),
             }
         }
@@ -245,6 +248,29 @@ impl Comparison<'_> {
             ..Attempt::default()
         };
         self.kernel.maps.program_maps.attempts.insert(key, attempt);
+    }
+
+    /// Writes a verdict as the daemon does.
+    fn verdict(&mut self, of: &Index, share: u8, symptom: u8) {
+        let tasks = Vec::from_iter(self.kernel.contents.stats.tasks().values().copied());
+        let Some(task) = pick(&tasks, of) else { return };
+        let until = monotonic() + 50_000_000_000;
+        let verdict = Ejection { until, share, symptom, ..Ejection::default() };
+        let maps = &mut self.kernel.maps;
+        maps.ejected.insert(EjectedKey::of_task(*task), verdict, 0).expect("written");
+        let relevant_until = maps.program_maps.ejected_until.get(&0, 0).expect("readable");
+        maps.program_maps.ejected_until.set(0, until.max(relevant_until), 0).expect("written");
+    }
+
+    /// Changes the load that other nodes put on a task.
+    fn report_load(&mut self, of: &Index, load: u16) {
+        let indexes = Vec::from_iter(self.kernel.contents.stats.tasks().keys().copied());
+        let Some(index) = pick(&indexes, of) else { return };
+        let map = self.kernel.node.tables.object.map_mut("BACKEND_STATS").expect("a map");
+        let mut map: Array<_, CountedTask> = Array::try_from(map).expect("an array");
+        let mut counted = map.get(index, 0).expect("readable");
+        counted.stats.others = load.into();
+        map.set(*index, counted, 0).expect("written");
     }
 
     /// Makes all entries of the programs' maps older.

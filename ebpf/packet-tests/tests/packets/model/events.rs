@@ -7,6 +7,7 @@ use proptest::{
     sample::{Index, select, subsequence},
 };
 use shoal_lb::Algorithm;
+use shoal_maps::symptom;
 use shoal_packet_tests::{ACK, FIN, Family, Frame, Kind, Port, RST, SYN};
 
 use super::table::{FAMILIES, NODES, Options, PORTS, RandomTable, TASKS, VIPS, address};
@@ -26,6 +27,10 @@ pub(crate) enum Event {
     Answer(Index, Reply),
     /// The socket of an earlier SYN was connected through a VIP.
     Attempt(Index, usize),
+    /// The daemon judges a task: its share and symptom.
+    Verdict(Index, u8, u8),
+    /// Another node has reported this load of a task.
+    Load(Index, u16),
     /// Time passes, ns.
     Wait(u64),
 }
@@ -104,6 +109,9 @@ pub(crate) fn test_case() -> impl Strategy<Value = (RandomTable, Vec<Event>)> {
         8 => (any::<Index>(), reply()).prop_map(|(of, how)| Event::Answer(of, how)),
         1 => random_table().prop_map(Event::Table).boxed(),
         2 => (any::<Index>(), 0..VIPS.len()).prop_map(|(of, vip)| Event::Attempt(of, vip)),
+        2 => (any::<Index>(), select(vec![0, 0, 2, 8]), symptom::SILENT..=symptom::HASTY)
+            .prop_map(|(of, share, symptom)| Event::Verdict(of, share, symptom)),
+        2 => (any::<Index>(), 0..9_u16).prop_map(|(of, load)| Event::Load(of, load)),
         1 => select(vec![1_500_000_000, 100_000_000_000]).prop_map(Event::Wait),
     ];
     (random_table().boxed(), vec(event.boxed(), 1..40))
