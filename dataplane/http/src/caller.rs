@@ -3,6 +3,7 @@ use crate::{
     Tuning,
     meters::{Refusal, SharedRefused},
     process::keeper::Keeper,
+    upstream::stable_hash,
 };
 use socket2::Socket;
 use std::{
@@ -25,6 +26,8 @@ pub(crate) struct Caller {
     pub(crate) about: shoal_routes::Caller,
     /// Tells it from an earlier caller with the same id.
     pub(crate) serial: u32,
+    /// Of its id.
+    pub(crate) hash: u32,
     pub(crate) netns: OwnedFd,
     /// It shares them with the other callers of its name.
     pub(crate) refused: Arc<SharedRefused>,
@@ -69,7 +72,8 @@ impl Caller {
     ) -> Caller {
         let (stock, used) = Default::default();
         let connections = tuning.connections_of_caller;
-        Caller { about, serial, netns, refused, keeper, stock, connections, used }
+        let hash = stable_hash(&about.id) as u32;
+        Caller { about, serial, hash, netns, refused, keeper, stock, connections, used }
     }
 
     /// `None` at the bound, which is counted.

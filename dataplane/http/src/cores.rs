@@ -2,6 +2,7 @@
 pub(crate) mod admission;
 pub(crate) mod bans;
 pub(crate) mod choice;
+pub(crate) mod common;
 pub(crate) mod grpc;
 pub(crate) mod headers;
 pub(crate) mod idleness;

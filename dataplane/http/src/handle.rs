@@ -8,6 +8,7 @@ use crate::{
 use link::Link;
 use parking_lot::Mutex;
 use shoal_common::{Backoff, boxed, tick};
+use shoal_judge::{Report, Verdicts};
 use shoal_routes::{Backends, Caller, Entries, Mesh, MeshService, ServiceTasks, Traffic};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,6 +34,8 @@ const IN_FORCE: Duration = Duration::from_secs(5);
 const RESTART: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// Pause before another attempt to replace a process that works.
 const REPLACE_AGAIN: Duration = Duration::from_secs(30);
+/// Longest wait for outcomes. The judge has other sources, which a hanging process must not delay.
+const OUTCOMES: Duration = Duration::from_millis(200);
 
 /// How the process is started.
 #[derive(Clone, Debug)]
@@ -104,6 +107,8 @@ pub struct Proxy {
     status: watch::Sender<Status>,
     /// Replaced processes that finish their connections. They are still told of tasks.
     former: Mutex<Vec<Link>>,
+    /// The connection of [`Proxy::judge`], between two calls.
+    judging: Mutex<Option<Link>>,
 }
 
 impl Launch {
@@ -140,6 +145,7 @@ impl Proxy {
             applied: watch::Sender::default(),
             status: watch::Sender::default(),
             former: Mutex::default(),
+            judging: Mutex::default(),
         })
     }
 
@@ -281,6 +287,33 @@ impl Proxy {
         match timeout(IN_FORCE, link.ask(&Request::Metrics)).await {
             Ok(Ok(Reply::Metrics(text))) => Some(text),
             _ => None,
+        }
+    }
+
+    /// Replaces the verdicts, which expire after [`shoal_judge::VERDICT_LIFETIME`], and returns the
+    /// outcomes since the last call. Returns none if the process is absent, is of an older version, or
+    /// does not respond within 200 ms.
+    #[boxed]
+    pub async fn judge(&self, verdicts: &Verdicts) -> Vec<Report> {
+        let kept = self.judging.lock().take();
+        let Some(pid) = self.status.borrow().pid else { return Vec::new() };
+        let exchange = async {
+            let mut link = match kept.filter(|link| link.process.pid() == pid) {
+                Some(link) => link,
+                None => Link::connect(&self.launch.socket).await?,
+            };
+            let reply = link.ask(&Request::Judge(verdicts.clone())).await.ok()?;
+            *self.judging.lock() = Some(link);
+            Some(reply)
+        };
+        match timeout(OUTCOMES, exchange).await {
+            Ok(Some(Reply::Outcomes(reports))) => reports,
+            // An older version rejects the request and keeps working.
+            Ok(Some(_)) => Vec::new(),
+            Ok(None) | Err(_) => {
+                tracing::debug!(pid, "the HTTP proxy has not reported its outcomes");
+                Vec::new()
+            }
         }
     }
 

@@ -36,6 +36,7 @@ impl InThread {
             finishing: Default::default(),
             wants_spans: false,
             report_now: Default::default(),
+            has_outcomes: Default::default(),
             tuning,
         }));
         let mut builder = Builder::new().map_err(io::Error::other)?;

@@ -12,6 +12,7 @@ mod caller;
 mod cores;
 mod handle;
 mod in_thread;
+mod journal;
 mod ledger;
 mod mesh;
 mod meters;

@@ -12,6 +12,7 @@ mod reports;
 pub(crate) mod snapshot;
 pub(crate) mod system;
 mod targets;
+mod verdicts;
 
 use crate::{
     Tuning,
@@ -144,6 +145,7 @@ fn run(config: &str, mut tuning: Tuning) -> Result<(), StartError> {
         finishing: CancellationToken::new(),
         wants_spans: config.wants_spans,
         report_now: Notify::new(),
+        has_outcomes: Default::default(),
         tuning,
     }));
     let builder = Builder::new().map_err(io::Error::other).map_err(to("make a certificate"))?;
@@ -158,6 +160,7 @@ fn run(config: &str, mut tuning: Tuning) -> Result<(), StartError> {
         reported: Cell::new(tokio::time::Instant::now()),
         idle_reports: Idleness::default(),
         idle_pings: Idleness::default(),
+        has_verdicts: Cell::new(false),
         workers,
         builder: Mutex::new(Some(builder)),
         snapshot: RefCell::new(snapshot),
@@ -185,6 +188,8 @@ struct Process {
     idle_reports: Idleness,
     /// The daemon pings with an empty change, which also shows that no worker hangs.
     idle_pings: Idleness,
+    /// Whether the judge's last request had any.
+    has_verdicts: Cell<bool>,
 }
 
 impl Process {
@@ -294,6 +299,7 @@ impl Process {
                     _ = channel.stream().read_u8() => return Ok(()),
                 },
                 Ok(Request::LogFilter(new)) => Reply::LogFilter(remote::respond(new.as_deref())),
+                Ok(Request::Judge(verdicts)) => Reply::Outcomes(self.judge(&verdicts).await),
                 Ok(Request::Metrics) => Reply::Metrics(self.metrics().await),
                 Ok(Request::Listeners) => {
                     let ports;

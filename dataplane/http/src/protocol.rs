@@ -1,6 +1,7 @@
 //! What is said at the control socket: JSON after its length, and one reply for each request.
 //! Daemon and process may be of different versions, so nothing in here is ever renamed.
 use serde::{Deserialize, Serialize};
+use shoal_judge::{Report, Verdicts};
 use shoal_routes::{Caller, Entry, MeshService, ServiceTasks, Traffic};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,6 +56,8 @@ pub(crate) enum Request {
     Finish,
     /// See [`shoal_processes::log::remote`].
     LogFilter(Option<String>),
+    /// Replaces the verdicts. The reply has the outcomes since the last such request.
+    Judge(Verdicts),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -71,6 +74,7 @@ pub(crate) enum Reply {
     Listeners(Vec<u16>),
     Finishing,
     LogFilter(String),
+    Outcomes(Vec<Report>),
     Refused(String),
 }
 

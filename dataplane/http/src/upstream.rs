@@ -6,6 +6,7 @@ mod departure;
 mod dialer;
 mod http1;
 mod http2;
+mod inquiry;
 mod peer;
 mod pool;
 mod replay;
@@ -22,7 +23,9 @@ pub(crate) use session::Session;
 
 use crate::{
     body::{Body, BodyError, plain},
-    cores::{grpc, headers, requests::Head, responses::Malformed, retries::Ending, targets},
+    cores::{
+        admission, grpc, headers, requests::Head, responses::Malformed, retries::Ending, targets,
+    },
     ledger::Call,
     mesh::Link,
     meters::Refusal,
@@ -56,7 +59,7 @@ pub(crate) enum Failure {
     Address(#[source] http::Error),
     #[error("the service's time limit has passed")]
     Timeout,
-    #[error("the task is stopping or its node is silent, and another can respond")]
+    #[error("the task is stopping or silent, and another can respond")]
     Superseded,
     #[error("the response has a protocol or a transfer coding that was not asked for")]
     Unasked,
@@ -83,6 +86,14 @@ pub(crate) struct Sending<'a> {
 }
 
 impl Sending<'_> {
+    /// A hash of the caller or the visitor. The proxy's own requests count as those of one client.
+    fn client(&self) -> u32 {
+        match self.link {
+            Some(link) => link.caller.hash,
+            None => stable_hash(self.visitor.map(admission::host)) as u32,
+        }
+    }
+
     /// The client's own connections to a server, if it logs in there now or has done so.
     fn own(&self, pool: &Rc<Pool>, peer: &Rc<Peer>, logs_in: bool) -> Option<Rc<Peer>> {
         match self.session {
@@ -124,6 +135,8 @@ pub(crate) async fn forward(
     let sticky = pool.plan.sticky.as_ref().and_then(|c| headers::cookie(&head.headers, &c.name));
     let body = Replay::new(body);
     let is_repeatable = body.is_empty() && head.method.is_idempotent();
+    let is_safe = is_repeatable && head.method.is_safe();
+    let client = sending.client();
     let needs_http1 =
         sending.upgrade.is_some() || (sending.link.is_some() && head.version < Version::HTTP_2);
     let source =
@@ -166,6 +179,8 @@ pub(crate) async fn forward(
         let options = plan.service.as_ref().map(|service| &service.options);
         let has_retries = options.is_some_and(|options| options.retries > 0);
         let reader = body.reader(lease.is_http2() || has_retries);
+        let sent_at = if is_reused { lease.attempt.time } else { worker.now() };
+        let reader = lease.attempt.handle_sent(client, search.is_free(), reader, sent_at);
         let limit_ms = options.and_then(|options| options.timeout_ms);
         let path = match lease.is_http2() {
             true => targets::encoded(head).as_bytes().into(),
@@ -181,17 +196,24 @@ pub(crate) async fn forward(
             length: reader.size_hint().exact(),
             upgrade: sending.upgrade.as_ref(),
         };
-        let server = (is_repeatable && head.method.is_safe()).then(|| lease.peer.server.clone());
+        let server = is_safe.then(|| lease.peer.server.clone());
+        let is_stranded = |server: &Server| search.is_stranded_at(server);
         let sent = match limit_ms {
             None => {
                 let sent = std::pin::pin!(lease.send(&request, reader));
-                departure::unless_superseded(server, worker.shared.tuning.give_way, sent).await
+                departure::unless_superseded(
+                    server,
+                    worker.shared.tuning.give_way,
+                    is_stranded,
+                    sent,
+                )
+                .await
             }
             Some(ms) => {
                 let sent = lease.send(&request, reader);
                 let sent = Box::pin(within(Duration::from_millis(ms), &body, sent));
                 // With a time limit it is no long poll.
-                departure::unless_superseded(server, Duration::MAX, sent).await
+                departure::unless_superseded(server, Duration::MAX, is_stranded, sent).await
             }
         };
         let checked = sent.and_then(|response| passed_on(response, sending.upgrade.as_ref()));
@@ -224,6 +246,9 @@ pub(crate) async fn forward(
         lease.attempt.handle_head(worker.now(), is_error);
         let ending = Ending::Answer(status, grpc);
         if has_retries && body.is_whole() && search.handle_ending(&lease, &head.method, ending) {
+            continue;
+        }
+        if is_error && is_safe && search.handle_failed_trial(&lease) {
             continue;
         }
         body.forget();
@@ -282,7 +307,9 @@ fn after_failure(
     let is_unanswered =
         body.is_empty() && head.method.is_idempotent() && matches!(failure, Failure::Closed(_));
     let is_harmless = is_refused || (is_unanswered && is_reused);
-    if is_harmless {
+    if matches!(failure, Failure::Superseded) {
+        lease.attempt.handle_superseded();
+    } else if is_harmless {
         lease.attempt.forget();
     } else {
         lease.attempt.handle_head(lease.attempt.worker.now(), true);
@@ -296,6 +323,7 @@ fn after_failure(
             search.handle_unprocessed(&lease)
         } else {
             search.handle_ending(&lease, &head.method, ending)
+                || (is_unanswered && head.method.is_safe() && search.handle_failed_trial(&lease))
         };
     tracing::debug!(
         address = lease.peer.target.to_string(),

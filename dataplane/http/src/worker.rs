@@ -7,6 +7,7 @@ use crate::{
         admission::{Admission, Place},
         standing::Standing,
     },
+    journal::{Journal, Page},
     ledger::Ledger,
     mesh::Visitors,
     meters::{Counts, Refusal, Refused, Requests},
@@ -20,6 +21,7 @@ use crate::{
 };
 use http::HeaderValue;
 use parking_lot::Mutex;
+use shoal_judge::Report;
 use shoal_routes::{OUTSIDE_CALLER, Tally, Traffic};
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -27,7 +29,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr, TcpStream},
     rc::Rc,
-    sync::{Arc, mpsc::SyncSender},
+    sync::{Arc, atomic::AtomicBool, mpsc::SyncSender},
     time::{Duration, Instant},
 };
 use tokio::{
@@ -58,6 +60,8 @@ pub(crate) struct Shared {
     pub(crate) wants_spans: bool,
     /// Makes the next report due.
     pub(crate) report_now: Notify,
+    /// Whether a worker's journal has counts.
+    pub(crate) has_outcomes: AtomicBool,
 }
 
 /// A connection's place among those that are admitted, until it is dropped.
@@ -80,6 +84,8 @@ pub(crate) enum Order {
     /// Answered when it is in force.
     Use(Arc<Snapshot>, oneshot::Sender<()>),
     Count(oneshot::Sender<Counts>),
+    /// There are new verdicts, and the judge wants the outcomes.
+    Judge(oneshot::Sender<Vec<Report>>),
     Finish,
 }
 
@@ -97,6 +103,7 @@ pub(crate) struct Worker {
     /// For requests without a router.
     pub(crate) no_router: Rc<Meter>,
     pub(crate) ledger: Ledger,
+    pub(crate) journal: Journal,
     /// Wakes the requests that wait: there is a new view, or a server accepts connections again.
     pub(crate) changed: Notify,
     /// Wakes the connections of fronts.
@@ -172,6 +179,7 @@ impl Worker {
             view: RefCell::new(View::new(snapshot)),
             generation: Cell::new(0),
             ledger: Ledger::default(),
+            journal: Journal::default(),
             changed: Notify::new(),
             bans_changed: Notify::new(),
             servers: RefCell::default(),
@@ -206,6 +214,7 @@ impl Worker {
                 tokio::time::sleep(SWEEP).await;
                 self.peers.close_idle(self.now());
                 self.visitors.sweep(self.now());
+                self.journal.sweep();
             }
         });
         while let Some(order) = orders.recv().await {
@@ -228,6 +237,10 @@ impl Worker {
                     let _ = done.send(());
                 }
                 Order::Count(answer) => drop(answer.send(self.counts())),
+                Order::Judge(answer) => {
+                    self.wake_stranded_requests();
+                    let _ = answer.send(self.journal.take());
+                }
                 Order::Finish => self.is_finishing.set(true),
             }
         }
@@ -252,6 +265,13 @@ impl Worker {
         if !Arc::ptr_eq(&old.snapshot.bans, &snapshot.bans) {
             self.bans_changed.notify_waiters();
         }
+    }
+
+    fn wake_stranded_requests(&self) {
+        let now = self.now();
+        let servers = self.servers.borrow();
+        let given_up = servers.values().filter(|own| own.standing.borrow().common.is_given_up(now));
+        given_up.for_each(|server| server.departure.wake());
     }
 
     fn report(&self) -> Traffic {
@@ -295,8 +315,11 @@ impl Worker {
         let server = |Member { target, service, .. }: &Member| {
             let new = || {
                 let attempts = service.as_ref().map(|own| self.ledger.attempts(own, target.name()));
+                // The target of a destination that has left is no longer in the snapshot.
+                let common = self.view().snapshot.targets.common(target).unwrap_or_default();
                 Rc::new(Server {
-                    standing: Standing::new(now).into(),
+                    standing: Standing::new(common, now).into(),
+                    page: target.is_task().then(|| Page::new(target.name(), target.port)),
                     attempts,
                     is_reported: Cell::new(false),
                     departure: Departure::new(target.clone(), service.clone()),

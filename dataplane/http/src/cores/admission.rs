@@ -91,7 +91,7 @@ impl Admission {
 }
 
 /// One host can use all addresses of its /64.
-fn host(client: IpAddr) -> IpAddr {
+pub(crate) fn host(client: IpAddr) -> IpAddr {
     match client {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         IpAddr::V4(_) => client,

@@ -1,5 +1,6 @@
 //! Which server gets a request: the next in turn, unless one of two random others is clearly better.
 use super::standing::Standing;
+use shoal_judge::Share;
 use std::{
     cell::{Cell, RefCell},
     time::Duration,
@@ -35,6 +36,13 @@ impl<'a, F: Fn(usize) -> &'a RefCell<Standing>> Choice<F> {
         !own.is_resting(now) && !own.is_ejected(now)
     }
 
+    /// Whether the node's verdict leaves a server the turn for which `lot` is drawn. Without a lot the
+    /// client has an affinity, which ends only if the server has no share at all.
+    pub(crate) fn is_admitted(&self, index: usize, lot: Option<u64>) -> bool {
+        let share = (self.standing)(index).borrow().kept_share(self.now);
+        lot.map_or(share > Share::NONE, |lot| share.admits(lot))
+    }
+
     /// Chooses one of the candidates and advances `turn`.
     pub(crate) fn by_turn(
         &self,
@@ -51,10 +59,11 @@ impl<'a, F: Fn(usize) -> &'a RefCell<Standing>> Choice<F> {
         }
         let random = random();
         let (others, lot) = (count - 1, u32::from(random as u8));
+        let may_win = |at: usize| (self.standing)(at).borrow().may_win(random >> 56, now);
         let rival = |start: u64| {
             let start = (start & 0xff_ffff) as usize;
             let mut all = (0..others).map(|step| (first + 1 + (start + step) % others) % count);
-            all.find(|at| is_candidate(*at))
+            all.find(|at| is_candidate(*at) && may_win(*at))
         };
         let Some(one) = rival(random >> 8) else { return Some(first) };
         let two = rival(random >> 32).unwrap_or(one);
@@ -77,7 +86,7 @@ impl<'a, F: Fn(usize) -> &'a RefCell<Standing>> Choice<F> {
 
 /// A new server's lack of load is no merit, or it would get a flood.
 fn is_clearly_better(one: &Standing, other: &Standing, now: Duration) -> bool {
-    let cost = |own: &Standing, beside| (u64::from(own.load) + 1) * own.handicap(beside);
+    let cost = |own: &Standing, beside| (u64::from(own.common.load()) + 1) * own.handicap(beside);
     cost(other, one) > cost(one, other) * 3 / 2 + 1 && one.share_beside(other, now) == 256
 }
 

@@ -1,4 +1,5 @@
-//! What one worker knows of a server: its load, its latency and its failures.
+//! What one worker knows of a server: its latency and its failures, beside the load and the verdict
+//! that all workers share.
 //!
 //! ```text
 //!           5 errors in a row,          its time        a request
@@ -8,7 +9,9 @@
 //!    │                            └───────────────────────────────────┤
 //!    └────────────────────────────── a success ───────────────────────┘
 //! ```
-use std::time::Duration;
+use super::common::Common;
+use shoal_judge::{Share, Symptom, Verdict};
+use std::{sync::Arc, time::Duration};
 
 /// The first answers of a server are slow for other reasons, and do not count.
 const WARM_UP: u8 = 3;
@@ -32,11 +35,12 @@ const EJECTION: (Duration, Duration) = (Duration::from_secs(1), Duration::from_s
 const SLOW_START: Duration = Duration::from_secs(1);
 /// A server that accepts no connection is left alone, at first and at most for this time.
 const REST: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// Up to this share, a silent or failing task gets requests only to show whether it has recovered.
+const TRIAL_SHARE: Share = Share(4);
 
-#[derive(Clone, Copy, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Standing {
-    /// Requests and connections in progress.
-    pub(crate) load: u32,
+    pub(crate) common: Arc<Common>,
     born: Duration,
     /// Usual time to the head of a response, in microseconds. 0: it is not known.
     latency: u64,
@@ -67,12 +71,12 @@ enum Ejection {
 }
 
 impl Standing {
-    pub(crate) fn new(now: Duration) -> Standing {
-        Standing { born: now, chosen: now, ..Standing::default() }
+    pub(crate) fn new(common: Arc<Common>, now: Duration) -> Standing {
+        Standing { common, born: now, chosen: now, ..Standing::default() }
     }
 
     pub(crate) fn handle_chosen(&mut self, now: Duration) {
-        self.load += 1;
+        self.common.handle_start();
         (self.lost, self.chosen) = (0, now);
         if self.ejection != Ejection::Serving && now >= self.ejected_until {
             // The probe may be a stream that never ends. Then another follows.
@@ -161,6 +165,32 @@ impl Standing {
         self.ejection != Ejection::Serving && now < self.ejected_until
     }
 
+    /// The share of its own turns that the node's verdict leaves it.
+    pub(super) fn kept_share(&self, now: Duration) -> Share {
+        match self.common.verdict(now) {
+            None | Some(Verdict { symptom: Symptom::Hasty, .. }) => Share::FULL,
+            Some(verdict) => verdict.share,
+        }
+    }
+
+    /// Whether it may take another server's turn for which this random number was drawn.
+    pub(super) fn may_win(&self, lot: u64, now: Duration) -> bool {
+        self.common.verdict(now).is_none_or(|verdict| verdict.share.admits(lot))
+    }
+
+    /// Whether its requests are expected to fail.
+    pub(crate) fn is_on_trial(&self, now: Duration) -> bool {
+        self.common.verdict(now).is_some_and(|verdict| {
+            matches!(verdict.symptom, Symptom::Silent | Symptom::Failing)
+                && verdict.share <= TRIAL_SHARE
+        })
+    }
+
+    /// Whether a request that another server has let down is better off here.
+    pub(crate) fn is_dependable(&self, now: Duration) -> bool {
+        !self.is_resting(now) && !self.is_ejected(now) && !self.is_on_trial(now)
+    }
+
     /// The share of its turns, up to 256, that it takes beside an older server.
     pub(super) fn share_beside(&self, other: &Standing, now: Duration) -> u32 {
         let age = now.saturating_sub(self.born);
@@ -192,7 +222,9 @@ impl Standing {
         if is_due {
             self.patience = (2 * self.patience + 1).min(PATIENCE.0);
         }
-        self.lost = self.lost.saturating_add(1);
+        // The turns that a verdict has taken count too, or both penalties would multiply.
+        let turns = Share::FULL.0 / self.kept_share(now).0.clamp(1, Share::FULL.0);
+        self.lost = self.lost.saturating_add(turns);
         is_due
     }
 

@@ -1,14 +1,20 @@
 //! The targets of a snapshot's pools. Only pools that are new or gone are read for the next snapshot.
 use super::snapshot::PoolPlan;
-use crate::upstream::Target;
+use crate::{cores::common::Common, upstream::Target};
 use std::{collections::HashMap, sync::Arc};
 
 #[derive(Default)]
 pub(crate) struct Targets {
     /// By their addresses in memory.
     pools: HashMap<usize, Arc<PoolPlan>>,
-    /// How many members of these have each target.
-    uses: HashMap<Arc<Target>, usize>,
+    uses: HashMap<Arc<Target>, Use>,
+}
+
+#[derive(Clone, Default)]
+struct Use {
+    /// How many members of the pools have the target.
+    members: usize,
+    common: Arc<Common>,
 }
 
 impl Targets {
@@ -19,12 +25,12 @@ impl Targets {
         let mut uses = self.uses.clone();
         let new = pools.iter().filter(|(at, _)| !self.pools.contains_key(at));
         for member in new.flat_map(|(_, pool)| &pool.members) {
-            *uses.entry(Arc::clone(&member.target)).or_default() += 1;
+            uses.entry(Arc::clone(&member.target)).or_default().members += 1;
         }
         let gone = self.pools.iter().filter(|(at, _)| !pools.contains_key(at));
         for member in gone.flat_map(|(_, pool)| &pool.members) {
             match uses.get_mut(&member.target) {
-                Some(count @ 2..) => *count -= 1,
+                Some(Use { members: count @ 2.., .. }) => *count -= 1,
                 _ => drop(uses.remove(&member.target)),
             }
         }
@@ -33,6 +39,15 @@ impl Targets {
 
     pub(super) fn get(&self, target: &Target) -> Option<&Arc<Target>> {
         self.uses.get_key_value(target).map(|(own, _)| own)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = (&Target, &Common)> {
+        self.uses.iter().map(|(target, used)| (&**target, &*used.common))
+    }
+
+    /// What the workers share about a target. It stays the same object from snapshot to snapshot.
+    pub(crate) fn common(&self, target: &Target) -> Option<Arc<Common>> {
+        self.uses.get(target).map(|used| used.common.clone())
     }
 
     pub(crate) fn contains(&self, target: &Target) -> bool {

@@ -4,7 +4,8 @@
 //! Requests register nothing for this. They look at a cell whenever they are polled in vain, which the timers of
 //! their clients' connections do every few seconds.
 //!
-//! A task whose node has fallen silent is given up at once, by the requests that can go elsewhere.
+//! A task whose node has fallen silent is given up at once, by the requests that can go elsewhere. So is a
+//! task that the node's judge has found silent.
 use super::{Failure, Lease, Server, Target};
 use crate::{
     cores::grpc,
@@ -49,6 +50,11 @@ impl Departure {
         while !self.is_silent.get() {
             self.begun.notified().await;
         }
+    }
+
+    /// Makes its pending requests look at their server again.
+    pub(crate) fn wake(&self) {
+        self.begun.notify_waiters();
     }
 
     fn has_lasted(&self, time: Duration) -> bool {
@@ -107,9 +113,11 @@ pub(super) fn is_stream(headers: &HeaderMap) -> bool {
 
 /// Waits for the head of a response. A long poll looks like any slow request, and a silent node may have got the
 /// request. So only one that another task can answer as well is given up: for such a one `server` is given.
+/// `is_stranded` says whether the judge has given the server up and another one is usable.
 pub(super) async fn unless_superseded<T>(
     server: Option<Rc<Server>>,
     grace: Duration,
+    is_stranded: impl Fn(&Server) -> bool,
     mut sent: impl Future<Output = Result<T, Failure>> + Unpin,
 ) -> Result<T, Failure> {
     let Some(server) = server else { return sent.await };
@@ -119,7 +127,8 @@ pub(super) async fn unless_superseded<T>(
         let polled = std::pin::Pin::new(&mut sent).poll(context);
         let is_given_up = polled.is_pending()
             && (silence.as_mut().poll(context).is_ready()
-                || (own.has_successor.get() && own.has_lasted(grace)));
+                || (own.has_successor.get() && own.has_lasted(grace))
+                || is_stranded(&server));
         if is_given_up { Poll::Ready(Err(Failure::Superseded)) } else { polled }
     })
     .await

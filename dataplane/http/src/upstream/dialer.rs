@@ -50,6 +50,12 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
+/// A new connection.
+pub(crate) struct Opened {
+    pub(crate) sender: Sender,
+    pub(crate) round_trip: Duration,
+}
+
 /// A server, and how it is spoken to.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Target {
@@ -193,7 +199,7 @@ impl Dialer {
         target: &Target,
         needs_http1: bool,
         caller: Option<&Arc<Caller>>,
-    ) -> io::Result<Sender> {
+    ) -> io::Result<Opened> {
         let permit =
             caller.map(|own| own.permit(Bound::Sockets).ok_or(io::ErrorKind::QuotaExceeded));
         let permit = permit.transpose()?;
@@ -220,9 +226,9 @@ impl Dialer {
                 let _ = connection.await;
                 drop(permit);
             });
-            return Ok(Sender::Http2(sender, window));
+            return Ok(Opened { sender: Sender::Http2(sender, window), round_trip });
         }
-        Ok(Sender::Http1(http1::Connection::new(stream, permit)))
+        Ok(Opened { sender: Sender::Http1(http1::Connection::new(stream, permit)), round_trip })
     }
 
     async fn resolve(&self, name: &str) -> io::Result<Vec<IpAddr>> {

@@ -214,20 +214,23 @@ impl Lease {
                     return Ok(Connection::Shared(shared, None));
                 }
             }
-            io::Result::Ok(
-                match worker.dialer.http(&peer.target, needs_http1, peer.caller.as_ref()).await? {
-                    Sender::Http1(own) => Connection::Own(own),
-                    Sender::Http2(sender, window) => {
-                        let connection = Rc::new(Multiplexed {
-                            sender: sender.into(),
-                            used: self.attempt.time.into(),
-                            window: window.bytes,
-                        });
-                        peer.share(Rc::clone(&connection));
-                        Connection::Shared(Stream { connection, _window: window }, None)
-                    }
-                },
-            )
+            let opened =
+                worker.dialer.http(&peer.target, needs_http1, peer.caller.as_ref()).await?;
+            if let Some(page) = &peer.server.page {
+                page.round_trip.set(opened.round_trip);
+            }
+            io::Result::Ok(match opened.sender {
+                Sender::Http1(own) => Connection::Own(own),
+                Sender::Http2(sender, window) => {
+                    let connection = Rc::new(Multiplexed {
+                        sender: sender.into(),
+                        used: self.attempt.time.into(),
+                        window: window.bytes,
+                    });
+                    peer.share(Rc::clone(&connection));
+                    Connection::Shared(Stream { connection, _window: window }, None)
+                }
+            })
         };
         self.connection = Some(timeout(OPEN, open).await??);
         self.attempt.handle_connected();
@@ -249,7 +252,6 @@ impl Lease {
         head: &Head<'_>,
         body: Body,
     ) -> Result<Response<()>, Failure> {
-        self.attempt.handle_sent();
         match self.connection.as_mut().expect("it is connected first") {
             Connection::Own(own) => own.send(head, body).await,
             Connection::Shared(Stream { connection: shared, .. }, incoming) => {
@@ -269,7 +271,7 @@ impl Lease {
             Some(Ok(frame)) if !is_grpc || frame.is_data() => {}
             Some(Ok(trailers)) => {
                 let status = trailers.trailers_ref().and_then(grpc::status);
-                self.attempt.handle_outcome(status.is_none_or(grpc::blames_server));
+                self.attempt.handle_trailers(status.is_none_or(grpc::blames_server));
             }
             None => self.attempt.handle_outcome(is_grpc),
             Some(Err(error)) => {

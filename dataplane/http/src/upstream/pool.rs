@@ -3,6 +3,7 @@ use super::{Departure, Peer, Target};
 use crate::{
     caller::Caller,
     cores::{choice::Choice, standing::Standing},
+    journal::Page,
     ledger::Account,
     process::snapshot::PoolPlan,
 };
@@ -22,6 +23,8 @@ pub(crate) struct Server {
     pub(crate) standing: RefCell<Standing>,
     /// `None` if it is no task.
     pub(crate) attempts: Option<Rc<RefCell<Tally>>>,
+    /// `None` if it is no task.
+    pub(crate) page: Option<Rc<Page>>,
     /// Whether the log says already that it cannot be reached.
     pub(crate) is_reported: Cell<bool>,
     pub(crate) departure: Departure,
@@ -107,7 +110,13 @@ impl Pool {
     }
 
     fn is_preferred(&self, at: usize) -> bool {
-        self.peers[at].server.standing.borrow().load < self.plan.members[at].preferred_below
+        self.peers[at].server.standing.borrow().common.load()
+            < self.plan.members[at].preferred_below
+    }
+
+    /// Whether [`Pool::choose`] always gives this client the same member.
+    pub(super) fn binds(&self, visitor: Option<IpAddr>) -> bool {
+        self.order.is_some() || (self.plan.has_affinity && visitor.is_some())
     }
 
     /// One of the usable members: a preferred one that is fit, else any that is fit, else any.
@@ -120,6 +129,7 @@ impl Pool {
     ) -> Option<usize> {
         let visitor = visitor.filter(|_| self.plan.has_affinity);
         let choice = Choice::new(self.peers.len(), |at| &self.peers[at].server.standing, now);
+        let lot = (!self.binds(visitor)).then(rand::random);
         let mut rounds = [(true, true), (false, true), (false, false)]
             .into_iter()
             .skip((!self.has_preferred).into());
@@ -127,7 +137,7 @@ impl Pool {
             let is_candidate = |at: usize| {
                 (!only_preferred || self.is_preferred(at))
                     && is_usable(at)
-                    && (!only_fit || choice.is_fit(at))
+                    && (!only_fit || (choice.is_fit(at) && choice.is_admitted(at, lot)))
             };
             match (&self.order, visitor) {
                 (Some(order), _) => order.iter().copied().find(|at| is_candidate(*at)),

@@ -1,5 +1,5 @@
 //! The search for a server that takes a request or a connection.
-use super::{Lease, Peer, Pool};
+use super::{Lease, Peer, Pool, Server};
 use crate::{
     caller::Bound,
     cores::retries::{self, Ending},
@@ -45,6 +45,16 @@ pub(crate) enum Source<'a> {
     Caller(&'a Link, &'a Parts),
 }
 
+/// What has decided the choice of a server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tie {
+    /// The balancer.
+    None,
+    Affinity,
+    /// A sticky cookie or a login. The server has state that no other one has.
+    Session,
+}
+
 pub(crate) struct Search<'a> {
     /// That of the latest choice.
     pub(crate) pool: Rc<Pool>,
@@ -59,8 +69,12 @@ pub(crate) struct Search<'a> {
     retry: Retry,
     /// The present time, until the first choice.
     begun: Option<Duration>,
+    /// That of the latest choice.
+    tie: Tie,
     attempts: u32,
     resent: u32,
+    /// Whether it has been sent again after a failure at a task on trial.
+    has_left_trial: bool,
     /// Further attempts by label.
     retried: u32,
     /// The next attempt is made in any case, after this pause if only those are left that have failed.
@@ -101,7 +115,9 @@ impl<'a> Search<'a> {
             source,
             retry,
             attempts: 0,
+            tie: Tie::None,
             resent: 0,
+            has_left_trial: false,
             retried: 0,
             owed_attempt: None,
             tried: Vec::new(),
@@ -201,20 +217,74 @@ impl<'a> Search<'a> {
         self.pool = pool;
     }
 
-    fn choose(&self, sticky: Option<&[u8]>, now: Duration) -> Option<usize> {
+    fn is_usable(&self, pool: &Pool, index: usize) -> bool {
+        pool.plan.members[index].health() == Health::Good
+            && !self.tried.iter().any(|tried| Rc::ptr_eq(tried, &pool.peers[index]))
+    }
+
+    fn choose(&mut self, sticky: Option<&[u8]>, now: Duration) -> Option<usize> {
         let Pool { plan, peers, .. } = &*self.pool;
-        let is_usable = |index: usize| {
-            plan.members[index].health() == Health::Good
-                && !self.tried.iter().any(|tried| Rc::ptr_eq(tried, &peers[index]))
-        };
         let named = sticky.and_then(|v| plan.members.iter().position(|m| m.cookie.as_bytes() == v));
         let known = self.logged_in.as_ref();
         let known = known.and_then(|own| peers.iter().position(|peer| Rc::ptr_eq(peer, own)));
-        named
-            .into_iter()
-            .chain(known)
-            .find(|index| is_usable(*index))
-            .or_else(|| self.pool.choose(now, self.visitor, is_usable))
+        if let Some(index) =
+            named.into_iter().chain(known).find(|index| self.is_usable(&self.pool, *index))
+        {
+            self.tie = Tie::Session;
+            return Some(index);
+        }
+        self.tie = if self.pool.binds(self.visitor) { Tie::Affinity } else { Tie::None };
+        self.pool.choose(now, self.visitor, |index| self.is_usable(&self.pool, index))
+    }
+
+    /// Whether the balancer alone has made the latest choice.
+    pub(super) fn is_free(&self) -> bool {
+        self.tie == Tie::None
+    }
+
+    /// Whether a pending request should leave this server, because the judge has found it silent.
+    pub(super) fn is_stranded_at(&self, server: &Server) -> bool {
+        let standing = server.standing.borrow();
+        if !standing.common.is_judged() || self.tie == Tie::Session || self.resent >= MAX_RESENT {
+            return false;
+        }
+        let now = self.worker.now();
+        standing.common.is_given_up(now) && self.has_dependable_server(now)
+    }
+
+    /// Looks at the pool of the next attempt, since tasks may have started while the request was pending.
+    fn has_dependable_server(&self, now: Duration) -> bool {
+        let present = match self.source {
+            Source::Outside(_) if self.pool.generation == self.worker.generation() => {
+                Some(self.pool.clone())
+            }
+            Source::Outside(_) => self.worker.pool_named(&self.pool.plan.name),
+            Source::Caller(link, head) => link.renewed(&self.pool, head),
+        };
+        let Some(pool) = present else { return false };
+        pool.peers.iter().enumerate().any(|(index, peer)| {
+            self.is_usable(&pool, index) && peer.server.standing.borrow().is_dependable(now)
+        })
+    }
+
+    /// Whether a safe request that has failed is sent again, because its task was on trial.
+    pub(super) fn handle_failed_trial(&mut self, lease: &Lease) -> bool {
+        let now = self.worker.now();
+        if self.has_left_trial
+            || !self.is_free()
+            || !lease.peer.server.standing.borrow().is_on_trial(now)
+            || !self.has_dependable_server(now)
+        {
+            return false;
+        }
+        tracing::debug!(
+            task = lease.peer.target.name(),
+            "resending a request after a failed trial"
+        );
+        self.has_left_trial = true;
+        self.owed_attempt = Some(Duration::ZERO);
+        self.tried.push(lease.peer.clone());
+        true
     }
 
     fn begin_attempt(&mut self, index: usize, now: Duration) -> Lease {

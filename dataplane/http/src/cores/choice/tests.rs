@@ -1,5 +1,6 @@
 use super::*;
 use rand::{Rng, SeedableRng, rngs::StdRng};
+use shoal_judge::{Symptom, Verdict};
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 const MS: Duration = Duration::from_millis(1);
@@ -11,12 +12,15 @@ struct Load {
     now: Duration,
     random: StdRng,
     ejections: u64,
+    /// On the first server.
+    verdict: Option<Verdict>,
 }
 
 impl Load {
     fn new(servers: usize) -> Load {
-        let (servers, random) = (vec![RefCell::default(); servers], StdRng::seed_from_u64(1));
-        Load { servers, turn: Cell::new(0), now: 5000 * MS, random, ejections: 0 }
+        let servers = (0..servers).map(|_| RefCell::default()).collect();
+        let random = StdRng::seed_from_u64(1);
+        Load { servers, turn: Cell::new(0), now: 5000 * MS, random, ejections: 0, verdict: None }
     }
 
     /// `answer` gives the time and the success, by server and a random number. Counts by server.
@@ -32,7 +36,7 @@ impl Load {
             self.now = now;
             if let Some((server, took, is_good)) = answered {
                 let own: &mut Standing = self.servers.get_mut::<usize>(server).unwrap().get_mut();
-                own.load -= 1;
+                own.common.handle_end();
                 if is_good {
                     own.handle_answer(took);
                 }
@@ -41,7 +45,10 @@ impl Load {
                 continue;
             }
             let choice = Choice::new(self.servers.len(), |at| &self.servers[at], now);
-            let fit = choice.by_turn(&self.turn, || self.random.random(), |at| choice.is_fit(at));
+            self.servers[0].borrow().common.handle_verdict(self.verdict, now);
+            let lot = self.verdict.map(|_| self.random.random());
+            let is_fit = |at| choice.is_fit(at) && choice.is_admitted(at, lot);
+            let fit = choice.by_turn(&self.turn, || self.random.random(), is_fit);
             let server = fit.expect("one is always fit");
             self.ejections += choice.ejections.get();
             self.servers[server].borrow_mut().handle_chosen(now);
@@ -75,7 +82,7 @@ fn new_servers_start_slowly_and_have_an_even_share_after_a_second_despite_noise(
     for clients in [1, 8, 64] {
         let mut load = Load::new(4);
         load.run(clients, 2000 * MS, noisy);
-        load.servers.resize(8, Standing::new(load.now).into());
+        load.servers.resize_with(8, || Standing::new(Default::default(), load.now).into());
         let first = load.run(clients, 300 * MS, |_, _| (MS, true));
         let [old, new] = [&first[..4], &first[4..]].map(|half| half.iter().sum::<u32>());
         assert!((old / 10..old * 2 / 3).contains(&new), "{first:?}");
@@ -134,6 +141,25 @@ fn neither_the_last_server_is_ejected_nor_any_when_all_fail() {
         assert!(is_even(&broken, 0.1) && is_even(&mended, 0.2), "{broken:?} {mended:?}");
         assert_eq!(load.ejections, 0);
     }
+}
+
+#[test]
+fn a_server_with_a_verdict_keeps_that_share_of_its_turns() {
+    for sixteenths in [0, 1, 4, 8, 16] {
+        let mut load = Load::new(4);
+        load.verdict = Some(Verdict { share: Share(sixteenths), symptom: Symptom::Slow });
+        let shares = load.run(1, 10_000 * MS, |_, _| (MS, true));
+        let kept = 16.0 * f64::from(shares[0]) / f64::from(shares[1]);
+        assert!((kept - f64::from(sixteenths)).abs() < 1.0, "{sixteenths}: {shares:?}");
+    }
+}
+
+#[test]
+fn a_hasty_server_keeps_its_own_turns_and_wins_no_others() {
+    let mut load = Load::new(4);
+    load.verdict = Some(Verdict { share: Share::NONE, symptom: Symptom::Hasty });
+    let shares = load.run(16, 5000 * MS, |at, _| (if at == 0 { MS } else { 20 * MS }, true));
+    assert!(is_even(&shares, 0.05), "{shares:?}");
 }
 
 #[test]

@@ -174,8 +174,8 @@ async fn requests_spill_over_while_the_preferred_task_is_at_its_limit() {
     f.send().await;
     ask(&mut f.client(false).await, 10, &[]).await;
     assert_eq!([near.requests(), far.requests()], [10, 0]);
-    // Each of the proxy's threads has its own count.
-    let held = (0..64).map(async |_| f.client(false).await.ask("GET app/never", &[]).await.status);
+    // The connections go to different threads, which share the count.
+    let held = (0..3).map(async |_| f.client(false).await.ask("GET app/never", &[]).await.status);
     tokio::select! {
         statuses = join_all(held) => panic!("{statuses:?}"),
         _ = until("a request at the far task", async || far.requests() > 0) => {}
