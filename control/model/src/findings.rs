@@ -180,6 +180,8 @@ pub enum Fault {
     ConnectionsFail,
     /// All requests of a route fail, or all of one caller to a service.
     RequestsFail,
+    /// A service gets more requests or connections than its replicas can serve.
+    ServiceOverloaded,
     /// The last run of a scheduled job has failed, runs are left out, or its schedule is not valid.
     ScheduledRun,
     /// An update or a rollback stopped after a failure.

@@ -360,6 +360,14 @@ entries! {
                 an update is the cause, run `shoal service rollback SERVICE`.",
             guide: "operate/troubleshooting.md#a-site-or-port-is-unreachable",
         }
+        ServiceOverloaded {
+            meaning: "A service gets more traffic than its replicas can serve. The proxies reject \
+                the excess requests, or clients give up waiting.",
+            fix: "Add replicas with `shoal service scale SERVICE=N`. If the service speaks HTTP, \
+                set `{HTTP_PORTS}`, so that the mesh rejects the excess and the rest is served in \
+                time.",
+            guide: "network/service-mesh.md",
+        }
         RequestsUnbalanced {
             meaning: "A node's mesh proxy does not work. The node balances connections instead of \
                 requests, and rejects callers that a policy limits to methods or paths.",
