@@ -38,12 +38,14 @@ pub(crate) fn bench(
     );
     let runs_daemons =
         name == "overlay" && matches!(part.as_deref(), Some("nat" | "lines" | "disturbed"));
+    let is_trouble = name == "lb" && part.as_deref() == Some("trouble");
     ensure!(
         prebuilt.is_none()
+            || is_trouble
             || runs_daemons
             || ["footprint", "databases", "dns", "nodes", "runtime"].contains(&name),
-        "only `footprint`, `databases`, `dns`, `nodes`, `runtime`, `overlay nat`, `overlay lines` \
-         and `overlay disturbed` take --program"
+        "only `footprint`, `databases`, `dns`, `nodes`, `runtime`, `lb trouble`, `overlay nat`, \
+         `overlay lines` and `overlay disturbed` take --program"
     );
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.
@@ -81,14 +83,15 @@ pub(crate) fn bench(
     if name == "overlay" && part.as_deref() == Some("lines") {
         setup::wireguard_go()?;
     }
-    if name == "lb" {
+    if name == "lb" && !is_trouble {
         // Builds the baseline programs for the comparison.
         object::build(&toolchain::prepare()?)?;
     }
     if ["control", "dns", "runtime"].contains(&name) {
         docker::peers()?;
     }
-    if ["http", "mesh", "databases"].contains(&name) {
+    let runs_trouble = is_trouble || name == "lb" && part.is_none();
+    if runs_trouble || ["http", "mesh", "databases"].contains(&name) {
         docker::http_peers()?;
     }
     if name == "http" {

@@ -173,13 +173,14 @@ enum Task {
         /// `egress` traffic to the outside with a list of allowed names
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
-        /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host` or `mesh`, of `overlay`
+        /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host`, `mesh` or `trouble`, of `overlay`
         /// `throughput`, `links`, `latency`, `peers`, `nat` or `lines`, of `runtime` `pull`, `spread`, `start`,
         /// `bundle`, `run`, `memory`, `move`, `build`, `project`, `update` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
         /// `apps`, `nodes`, `rates` or `syns`, of `databases` `queries`, `switchover`, `wake` or `connect`.
         /// For the benchmark `nodes`, the number of nodes: 4 to 200, by default 100
         part: Option<String>,
-        /// Also write the results to this file
+        /// Also write the results to this file. For `lb trouble`, `cargo run -p shoal-bench chart FILE`
+        /// then prints the overload as an SVG chart
         #[arg(long, value_name = "FILE")]
         json: Option<String>,
         /// Fail if an aim is missed
@@ -191,18 +192,22 @@ enum Task {
         /// Run at full size (only `scale`)
         #[arg(long, conflicts_with = "quick")]
         full: bool,
-        /// Of `kernel apps` or `kernel nodes`: only these workloads, such as `redis` or `nginx-16k-32`
+        /// Of `kernel apps` or `kernel nodes`: only these workloads, such as `redis` or `nginx-16k-32`.
+        /// Of `lb trouble`: only some of `calm`, `slow`, `hangs`, `errors`, `resets`, `udp` and `overload`
         #[arg(long, value_name = "NAME,…")]
         only: Option<String>,
-        /// Of the same: only some of `vxlan`, `engine`, `default`, `trusted` and `earlier`
+        /// Of `lb trouble`: the number of runs, by default 5
+        #[arg(long, value_name = "N")]
+        runs: Option<String>,
+        /// Of `kernel apps` or `kernel nodes`: only some of `vxlan`, `engine`, `default`, `trusted` and `earlier`
         #[arg(long, value_name = "SIDE,…")]
         sides: Option<String>,
         /// Of `kernel nodes`, `overlay disturbed`, `scale`, `change` or `databases`: compare with the last
         /// release, or with this commit or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
-        /// Of `footprint`, `databases`, `dns`, `nodes`, `runtime`, `overlay nat`, `lines` or `disturbed`: measure
-        /// this program instead of building one
+        /// Of `footprint`, `databases`, `dns`, `nodes`, `runtime`, `lb trouble`, `overlay nat`, `lines` or
+        /// `disturbed`: measure this program instead of building one
         #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,
     },
@@ -257,9 +262,21 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Simulate { arguments } => simulate::run(&arguments),
         Task::Projects(options) => projects::run(&options),
         Task::Soak(options) => soak::run(&options),
-        Task::Bench { name, part, json, check, quick, full, only, sides, earlier, program } => {
+        Task::Bench {
+            name,
+            part,
+            json,
+            check,
+            quick,
+            full,
+            only,
+            runs,
+            sides,
+            earlier,
+            program,
+        } => {
             let flags = [(check, "--check"), (quick, "--quick"), (full, "--full")];
-            let values = [("--json", json), ("--only", only), ("--sides", sides)];
+            let values = [("--json", json), ("--only", only), ("--runs", runs), ("--sides", sides)];
             demo::bench(&name, part, earlier.as_deref(), program.as_deref(), &values, &flags)
         }
     }

@@ -9,9 +9,11 @@ mod nat;
 mod program;
 mod socket;
 mod traffic;
+pub(crate) mod trouble;
 mod xdp;
 
-use crate::report::Row;
+use anyhow::ensure;
+use trouble::Results;
 
 /// A part that can run alone.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -34,10 +36,21 @@ pub(crate) enum Part {
     Choice,
     /// Flows that move to another backend when a backend is removed
     Disruption,
+    /// Failed requests when replicas are slow, broken or overloaded, compared with HAProxy
+    /// (directory: SHOAL_PEERS)
+    Trouble,
 }
 
 /// Runs all parts, or one.
-pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
+pub(crate) fn run(
+    only: Option<Part>,
+    options: &trouble::Options,
+    quick: bool,
+) -> anyhow::Result<Results> {
+    ensure!(
+        !options.are_given() || only == Some(Part::Trouble),
+        "--only and --runs need the part `trouble`"
+    );
     let (runs, seconds, services) = if quick { (1, 1, 500) } else { (5, 3, 10_000) };
     let wanted = |part| only.is_none_or(|only| only == part);
     let mut rows = Vec::new();
@@ -66,5 +79,11 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     if wanted(Part::Host) {
         rows.extend(host::rows(runs)?);
     }
-    Ok(rows)
+    let mut overload = None;
+    if wanted(Part::Trouble) {
+        let results = trouble::run(options, quick)?;
+        rows.extend(results.rows);
+        overload = results.overload;
+    }
+    Ok(Results { rows, overload })
 }

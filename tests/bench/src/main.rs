@@ -98,7 +98,20 @@ enum Bench {
     Lb {
         /// Run only this part
         part: Option<lb::Part>,
+        #[command(flatten)]
+        trouble: lb::trouble::Options,
     },
+    /// Print the overload of `lb trouble` as an SVG chart
+    Chart {
+        /// The file that --json wrote
+        results: PathBuf,
+    },
+    /// Answer requests with a few workers; runs in the container
+    #[command(hide = true)]
+    TroubleReplica,
+    /// Send the load that this JSON describes; print each request's result
+    #[command(hide = true)]
+    TroubleClient { load: String },
     /// Requests between services, compared with HAProxy as a sidecar (directory: SHOAL_PEERS)
     Mesh {
         /// Run only this part
@@ -215,6 +228,7 @@ fn run(options: Options) -> anyhow::Result<()> {
     // Afterwards the load would be the benchmark's own. Parts that run in containers do not need it.
     let machine = report::machine();
     let mut failed_steps = Vec::new();
+    let mut overload = None;
     let rows = match options.bench {
         Bench::Vip => vip::run(options.quick)?,
         Bench::Control { part } => control::run(part, options.quick)?,
@@ -227,7 +241,17 @@ fn run(options: Options) -> anyhow::Result<()> {
         Bench::HttpProxy { config } if http::serve(&config) == ExitCode::SUCCESS => return Ok(()),
         Bench::HttpProxy { .. } => bail!("the proxy has failed"),
         Bench::Kernel(chosen) => kernel::run(&chosen, options.quick)?,
-        Bench::Lb { part } => lb::run(part, options.quick)?,
+        Bench::Lb { part, trouble } => {
+            let results = lb::run(part, &trouble, options.quick)?;
+            overload = results.overload;
+            results.rows
+        }
+        Bench::Chart { results } => {
+            println!("{}", lb::trouble::draw(&results)?);
+            return Ok(());
+        }
+        Bench::TroubleReplica => return lb::trouble::serve(),
+        Bench::TroubleClient { load } => return lb::trouble::send(serde_json::from_str(&load)?),
         Bench::Mesh { part } => mesh::run(part, options.quick)?,
         Bench::MeshTask { slot, delay_ms } => {
             return mesh::serve(slot, Duration::from_millis(delay_ms));
@@ -283,7 +307,11 @@ fn run(options: Options) -> anyhow::Result<()> {
     let machine = machine?;
     report::print(&machine, &rows);
     if let Some(path) = options.json {
-        std::fs::write(path, report::json(&machine, &rows)?)?;
+        let mut json: serde_json::Value = serde_json::from_str(&report::json(&machine, &rows)?)?;
+        if let Some(overload) = overload {
+            json[lb::trouble::Overload::KEY] = serde_json::to_value(overload)?;
+        }
+        std::fs::write(path, serde_json::to_string_pretty(&json)?)?;
     }
     ensure!(failed_steps.is_empty(), "these steps failed: {}", failed_steps.join("; "));
     match rows.iter().filter(|row| !row.holds()).count() {
