@@ -9,6 +9,7 @@
 //! | `reports` | disks, clocks, certificates, paths and ejected tasks, which only the nodes know |
 //! | `leader_clock` | a leader's clock that contradicts the state |
 //! | `unanswering` | running tasks that are frozen, and ports at which no task accepts connections |
+//! | `traffic` | tasks that nodes avoid, services whose clients give up, replicas without work |
 //! | `checks` | readiness checks that no task or too many tasks pass, or that do not work |
 //! | `requests` | routes and services whose requests all fail |
 //! | `returns` | nothing: it removes from the reports what a node's absence has caused |
@@ -58,6 +59,7 @@ mod second_writers;
 mod services;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod unanswering;
 mod versions;
 mod volumes;
@@ -103,6 +105,7 @@ pub fn cluster_status_at(
     let mut findings = reports::findings(state, health, wall);
     findings.extend(access::tokens(state, wall));
     findings.extend(unanswering::findings(state, health, |_| true));
+    findings.extend(traffic::findings(state, health, |_| true));
     findings.extend(checks::findings(state, health, |_| true));
     findings.extend(ports::findings(state, |_| true));
     findings.extend(labels::findings(state));

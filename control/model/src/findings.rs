@@ -182,6 +182,8 @@ pub enum Fault {
     RequestsFail,
     /// A service gets more requests or connections than its replicas can serve.
     ServiceOverloaded,
+    /// Replicas get no work, because callers keep their connections to others.
+    ReplicasIdle,
     /// The last run of a scheduled job has failed, runs are left out, or its schedule is not valid.
     ScheduledRun,
     /// An update or a rollback stopped after a failure.

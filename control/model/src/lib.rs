@@ -78,6 +78,7 @@ mod task_config;
 mod templates;
 mod time;
 mod trace;
+mod traffic_troubles;
 mod trust;
 mod verification;
 mod volumes;
@@ -183,6 +184,7 @@ pub use task::{
 pub use task_config::{AssignedLabels, TaskConfig};
 pub use time::Timestamp;
 pub use trace::{FlowTrace, TraceProtocol, TraceRequest, TraceStage};
+pub use traffic_troubles::{AvoidedFor, AvoidedTask, IdleTasks, OverloadedPort, TrafficTroubles};
 pub use trust::{PlainHealth, TableTrust, TrustError, TrustedSubnets};
 pub use verification::{Tolerance, VERIFY_LABEL, Verification};
 pub use volumes::{

@@ -52,6 +52,9 @@ pub struct NodeHealth {
     /// Ports of services at which no task accepts this node's connections.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failing_ports: Vec<FailingPort>,
+    /// What its traffic shows of the services that it calls.
+    #[serde(skip_serializing_if = "crate::TrafficTroubles::is_empty")]
+    pub traffic: crate::TrafficTroubles,
     /// Problems with the readiness checks of the services that it balances.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<crate::checks::CheckProblem>,

@@ -13,6 +13,7 @@ mod node;
 #[cfg(test)]
 mod page;
 mod requests;
+mod responses;
 mod usage;
 mod written;
 
@@ -149,6 +150,11 @@ impl Families<'_> {
         let family = GaugeVec::new(Opts::new(name, help), labels)?;
         self.0.register(Box::new(family.clone()))?;
         Ok(family)
+    }
+
+    /// A gauge from 0 to 1.
+    fn fraction(&self, name: &str, help: &str, labels: &[&str]) -> anyhow::Result<GaugeVec> {
+        self.seconds(name, help, labels)
     }
 
     fn gauge(&self, name: &str, help: &str, labels: &[&str]) -> anyhow::Result<IntGaugeVec> {

@@ -26,6 +26,8 @@ pub struct Lineup<'a> {
     pub tasks: BTreeSet<&'a str>,
     /// Whether affinity or a hash binds its clients to tasks.
     pub is_sticky: bool,
+    /// Whether some tasks are meant to get no traffic while nearer ones serve.
+    pub prefers_some: bool,
 }
 
 /// Something that an operator should know.

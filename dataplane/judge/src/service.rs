@@ -72,7 +72,7 @@ impl ServiceJudge {
             }
         }
         self.kept.handle_round(&lineup.tasks, now);
-        if lineup.is_sticky {
+        if lineup.is_sticky || lineup.prefers_some {
             self.kept = KeptConnections::default();
         }
     }

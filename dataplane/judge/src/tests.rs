@@ -186,7 +186,7 @@ fn tasks_without_work_are_reported_only_beside_busy_connections_that_are_kept() 
     let troubles = |reused: u64, is_sticky: bool, used: &[&str]| {
         let mut judge = Judge::default();
         let channel = Channel { port: 5432, source: Source::Connections };
-        let lineup = Lineup { tasks: ["a", "b", "c"].into(), is_sticky };
+        let lineup = Lineup { tasks: ["a", "b", "c"].into(), is_sticky, prefers_some: false };
         for now in (0..200).map(|round| ROUND * round) {
             for task in used {
                 let outcomes = Outcomes { reused, ..Outcomes::default() };

@@ -187,6 +187,7 @@ fn ejected(state: &State, reports: &HealthReports, ready: &[(&Node, &NodeHealth)
             let task = state.tasks.get(&ejected.task);
             let has_own_finding = |task: &Task| {
                 is_frozen(reports, task)
+                    || super::traffic::is_avoided(reports, &task.id)
                     || health
                         .failing_ports
                         .iter()

@@ -48,6 +48,12 @@ impl Returns {
         health
             .ejected
             .retain(|one| state.tasks.get(&one.task).is_some_and(|task| is_later(one.since, task)));
+        let avoided = &mut health.traffic.avoided;
+        avoided
+            .retain(|one| state.tasks.get(&one.task).is_some_and(|task| is_later(one.since, task)));
+        health.traffic.overloaded.retain(|one| {
+            state.tasks_of_service(&one.service).all(|task| is_later(one.since, task))
+        });
         health.failing_ports.retain(|one| {
             state.tasks_of_service(&one.service).all(|task| is_later(one.last, task))
         });

@@ -208,6 +208,7 @@ pub(crate) fn run_plane(tasks: &mut JoinSet<()>, plane: &Arc<Plane>, http: Arc<H
     tasks.spawn(supervised("the HTTP proxy", plane.clone(), Plane::run_proxy));
     tasks.spawn(supervised("its routes", http, HttpCopy::save));
     tasks.spawn(supervised("ended connections", plane.clone(), Plane::sweep_flows));
+    tasks.spawn(supervised("the judge of tasks", plane.clone(), Plane::judge_tasks));
     tasks.spawn(supervised("the data plane", plane.clone(), Plane::run));
 }
 

@@ -212,6 +212,7 @@ impl HealthMonitor {
                 present.get(&one.task).is_some_and(|task| task.standing != Standing::Recovered)
             });
         }
+        reading.traffic.keep_only(&plane.traffic_troubles());
         reading.plain = plane.plain_health();
         if plane.last_error().is_empty() {
             (reading.data_plane_error, reading.data_plane_failed_since) = (String::new(), None);
@@ -252,6 +253,7 @@ impl HealthMonitor {
             plain: plane.plain_health(),
             ejected,
             failing_ports: ports.unwrap_or_default(),
+            traffic: plane.traffic_troubles(),
             checks: plane.check_problems(),
             frozen: frozen_tasks(&self.sources.runtime, now),
             data_plane_failed_since: Some(now).filter(|_| !data_plane_error.is_empty()),
@@ -420,6 +422,7 @@ fn withdraw(report: &mut NodeHealth, reading: &NodeHealth) -> bool {
     rest.oom_kills.retain(|one| reading.oom_kills.contains(one));
     rest.ejected.retain(|one| reading.ejected.contains(one));
     rest.failing_ports.retain(|one| reading.failing_ports.contains(one));
+    rest.traffic.keep_only(&reading.traffic);
     rest.plain.clone_from(&reading.plain);
     let has_changed = rest != *report;
     *report = rest;

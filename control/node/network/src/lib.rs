@@ -29,6 +29,7 @@ mod host_gateway;
 mod incremental;
 mod input;
 mod inspect;
+mod judgement;
 mod names;
 mod nearness;
 mod networks;

@@ -17,6 +17,7 @@ mod firewall;
 mod host_events;
 mod host_links;
 mod inspection;
+mod judging;
 mod nearness;
 mod node_local;
 mod node_ports;
@@ -151,6 +152,8 @@ pub struct Plane {
     /// Errors of what [`Plane::run`] repeats.
     errors: RepeatedErrors,
     status: Mutex<NetStatus>,
+    /// What the judge has found in its last round.
+    troubles: Mutex<shoal_model::TrafficTroubles>,
     /// Listeners for flows.
     pub flows: Arc<Flows>,
     /// Generation of the applied table, which is reported to the manager.
@@ -307,6 +310,7 @@ impl Plane {
             last_error: Mutex::default(),
             errors: RepeatedErrors::default(),
             status: Mutex::default(),
+            troubles: Mutex::default(),
             flows: Arc::default(),
             applied: watch::channel(0).0,
         })

@@ -10,9 +10,9 @@ const LABELS: [&str; 3] = ["service", "backend", "node"];
 
 /// A task, looked up by the hash of its id.
 pub(super) struct Backend<'a> {
-    service: &'a str,
-    task: &'a str,
-    node: &'a str,
+    pub(super) service: &'a str,
+    pub(super) task: &'a str,
+    pub(super) node: &'a str,
 }
 
 pub(super) fn backends(assignment: &NodeAssignment) -> BTreeMap<u64, Backend<'_>> {
@@ -59,10 +59,12 @@ pub(super) fn load_balancer(
     );
     let ejections = families.counter(
         "shoal_lb_ejections_total",
-        "Times this node ejected a backend because it refused a connection or did not respond.",
+        "Times this node ejected a backend because it refused, reset or did not respond to \
+         connections.",
         &LABELS,
     )?;
-    for ((task, _port), ejection) in &counters.ejections {
+    let of_ports = counters.ejections.iter().map(|((task, _port), ejection)| (task, ejection));
+    for (task, ejection) in of_ports.chain(&counters.verdicts) {
         let Some(backend) = backends.get(task) else { continue };
         let labels = [backend.service, backend.task, backend.node];
         ejections.with_label_values(&labels).inc_by(ejection.total);

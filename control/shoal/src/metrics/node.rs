@@ -24,7 +24,10 @@ pub(super) fn of_agent(
     let assignment = agent.assignment().unwrap_or_default();
     let (mut counters, flows) = (agent.counters()?, agent.flow_use()?);
     counters.tables.extend(&flows.tables);
-    load_balancer(&families, written, &counters, &backends(&assignment))?;
+    let backends = backends(&assignment);
+    load_balancer(&families, written, &counters, &backends)?;
+    super::responses::of_tasks(&families, &counters, &backends)?;
+    super::responses::of_services(&families, written, &counters, &assignment.table)?;
     connection_table(&families, &flows)?;
     service_status(&families, written, &agent.backend_counts(&counters, &flows))?;
     of_plain(&families, &agent.plain_paths())?;

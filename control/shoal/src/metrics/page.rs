@@ -91,8 +91,27 @@ const ADVICE: [(&str, &str); 23] = [
     ),
     (
         "shoal_lb_ejections_total",
-        "Rises: the task runs, but does not accept connections. Look at its log, and give the \
-         service a health check.",
+        "Rises: the task runs, but does not serve. Look at its log, and give the service a health \
+         check.",
+    ),
+    (
+        "shoal_lb_backend_share",
+        "`silent`: it has stopped responding. `failing`: it resets connections or returns errors. \
+         `lossy`: its packets are lost. `slow`: it takes much longer than the other tasks.",
+    ),
+    (
+        "shoal_lb_broken_connections_total",
+        "Rises for one backend: look at its log. `abandoned` rises for all: the service is \
+         overloaded, or its protocol has no responses.",
+    ),
+    (
+        "shoal_lb_refused_connections_total",
+        "Rises: `shoal service explain SERVICE` says why no task serves.",
+    ),
+    (
+        "shoal_lb_response_seconds",
+        "Rises for one backend: that replica or its node is slow. For all: the service is \
+         overloaded, or waits for another one.",
     ),
     (
         "shoal_lb_failed_connections_total",
@@ -301,6 +320,9 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     tasks(families, &BTreeMap::new())?;
     of_tasks(families, &[], &[])?;
     load_balancer(families, &mut Default::default(), &Default::default(), &BTreeMap::new())?;
+    super::responses::of_tasks(families, &Default::default(), &BTreeMap::new())?;
+    let table = Default::default();
+    super::responses::of_services(families, &mut Default::default(), &Default::default(), &table)?;
     connection_table(families, &Default::default())?;
     service_status(families, &mut Default::default(), &Default::default())?;
     of_plain(families, &[])?;

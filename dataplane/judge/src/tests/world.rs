@@ -248,7 +248,7 @@ impl World {
         self.finish_until(now.as_secs_f64());
         let channel = Channel { port: 80, source: self.scene.source };
         let tasks = NAMES.into_iter().take(self.scene.replicas).collect();
-        let lineup = Lineup { tasks, is_sticky: false };
+        let lineup = Lineup { tasks, ..Lineup::default() };
         for node in &mut self.nodes {
             for (task, outcomes) in NAMES.into_iter().zip(std::mem::take(&mut node.outcomes)) {
                 node.judge.handle_outcomes(SERVICE, task, channel, &outcomes, now);

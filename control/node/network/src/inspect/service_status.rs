@@ -1,10 +1,11 @@
 //! Status of the services that this node balances, from its table and counters. Pure.
 use crate::tables::{Endpoints, NodeLinks};
+use shoal_judge::Symptom;
 use shoal_labels::{
     AFFINITY, AFFINITY_TIMEOUT, ALLOW_FROM, CANARY_HEADER, CANARY_OF, CANARY_WEIGHT, PREFER,
     PREFER_LOCAL, SPILL_AT, TRANSPORT,
 };
-use shoal_lb::{Counters, PortShares, Protocol, TcpSide, id};
+use shoal_lb::{Counters, PortShares, Protocol, TcpSide, id, verdict_of};
 use shoal_model::{
     BackendState, BalancedPort, BalancedService, BalancedTask, BalancedTraffic, BalancedVip,
     Balancer, NetAddresses, NodeTable, ServiceOptions, TableService, TableTask, Timestamp,
@@ -154,6 +155,8 @@ fn standing(input: &StatusInput<'_>, task: &TableTask) -> Option<(BackendState, 
         task.serving && (!here || input.local.get(&task.id).is_some_and(|local| local.serving));
     let of_task = input.counters.ejections.range((hash, 0)..=(hash, u16::MAX));
     let ejected = of_task.map(|(_, ejection)| ejection.until).any(|until| until > input.now);
+    let verdict = input.counters.verdicts.get(&hash).and_then(|one| verdict_of(one, input.now));
+    let ejected = ejected || verdict.is_some_and(|verdict| verdict.symptom != Symptom::Hasty);
     let state = match (serving, active) {
         (true, _) if task.admission.is_withdrawn => BackendState::Withdrawn,
         (true, _) if ejected => BackendState::Ejected,

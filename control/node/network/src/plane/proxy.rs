@@ -72,6 +72,12 @@ pub(crate) struct ProxyState {
     with_route: Mutex<BTreeSet<u64>>,
 }
 
+impl ProxyState {
+    pub(super) fn handle(&self) -> Option<Arc<Proxy>> {
+        self.handle.lock().clone()
+    }
+}
+
 /// What this node's proxies count.
 struct Reports(broadcast::Sender<Arc<Traffic>>);
 

@@ -60,6 +60,10 @@ impl Running {
 }
 
 impl RequestState {
+    pub(super) fn handle(&self) -> Option<Arc<Proxy>> {
+        self.handle.lock().clone()
+    }
+
     /// Leaves the process to the next data plane.
     pub(super) fn end(&self) {
         self.tasks.lock().abort_all();

@@ -342,8 +342,8 @@ entries! {
     }
     "Traffic to services" {
         BackendEjected {
-            meaning: "A running task refuses connections or does not respond, so the load balancer \
-                avoids it.",
+            meaning: "A running task refuses or resets connections, does not respond, loses \
+                packets or is much slower than the others, so the load balancer avoids it.",
             fix: "Check `shoal service logs SERVICE` and the load on the task's node. Add a health \
                 check, so that Shoal replaces such tasks.",
             guide: "network/service-mesh.md",
@@ -366,6 +366,13 @@ entries! {
             fix: "Add replicas with `shoal service scale SERVICE=N`. If the service speaks HTTP, \
                 set `{HTTP_PORTS}`, so that the mesh rejects the excess and the rest is served in \
                 time.",
+            guide: "network/service-mesh.md",
+        }
+        ReplicasIdle {
+            meaning: "Some replicas get no work, because busy callers keep their connections to \
+                the others.",
+            fix: "For HTTP or gRPC, set `{HTTP_PORTS}`, so that each request is balanced. \
+                Otherwise enlarge the callers' pools, or limit the lifetime of their connections.",
             guide: "network/service-mesh.md",
         }
         RequestsUnbalanced {

@@ -1,0 +1,81 @@
+//! Runs the judge: reads the outcomes from the load balancer and both proxies, and gives all three
+//! the verdicts. The verdicts expire by themselves when this task ends.
+use super::Plane;
+use crate::judgement::{Judgement, Readings};
+use shoal_common::{boxed, tick};
+use shoal_judge::{ROUND, Report, Verdicts};
+use shoal_model::{Timestamp, TrafficTroubles};
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    task::block_in_place,
+    time::{Instant, sleep},
+};
+
+/// The time between two rounds without traffic.
+const IDLE_ROUND: Duration = Duration::from_secs(1);
+/// With very many tasks, judging them uses at most this fraction (1/n) of one CPU's time.
+const CPU_SHARE: u32 = 50;
+
+impl Plane {
+    /// Returns when the node has left the cluster.
+    #[boxed]
+    pub async fn judge_tasks(self: Arc<Self>) {
+        self.opened().await;
+        let origin = Instant::now();
+        let mut judgement = Judgement::default();
+        let mut verdicts = Verdicts::new();
+        let mut reports = Vec::new();
+        while self.lb.lock().is_some() {
+            reports.extend(self.exchange_with_proxies(&verdicts).await);
+            let start = Instant::now();
+            let now = start - origin;
+            let before = std::mem::take(&mut verdicts);
+            let reported = std::mem::take(&mut reports);
+            match block_in_place(|| self.judge_once(&mut judgement, &reported, now)) {
+                Ok(decided) => {
+                    self.errors.clear("judge");
+                    verdicts = decided;
+                }
+                Err(error) if self.errors.is_new("judge", &error.to_string()) => {
+                    tracing::warn!("tasks are not judged by their traffic: {error:#}");
+                }
+                Err(_) => {}
+            }
+            let least_pause = (start.elapsed() * CPU_SHARE).min(IDLE_ROUND);
+            if verdicts != before {
+                reports = self.exchange_with_proxies(&verdicts).await;
+            }
+            let period = if judgement.is_busy(now) { ROUND } else { IDLE_ROUND };
+            if least_pause > period { sleep(least_pause) } else { tick(period) }.await;
+        }
+    }
+
+    fn judge_once(
+        &self,
+        judgement: &mut Judgement,
+        reports: &[Report],
+        now: Duration,
+    ) -> anyhow::Result<Verdicts> {
+        let responses = self.with_lb(|lb| lb.responses())?;
+        let table = Arc::clone(&self.desired.lock().table);
+        let verdicts = judgement.handle_round(&table, Readings { responses, reports }, now);
+        let by_hash = verdicts.iter().map(|(task, verdict)| (shoal_lb::id(task), *verdict));
+        self.with_lb(|lb| lb.set_verdicts(&by_hash.collect()))?;
+        let time = Timestamp::from(std::time::SystemTime::now());
+        *self.troubles.lock() = judgement.troubles(now, time);
+        Ok(verdicts)
+    }
+
+    async fn exchange_with_proxies(&self, verdicts: &Verdicts) -> Vec<Report> {
+        let mut reports = Vec::new();
+        for proxy in [self.proxy.handle(), self.requests.handle()].into_iter().flatten() {
+            reports.extend(proxy.judge(verdicts).await);
+        }
+        reports
+    }
+
+    /// What this node's traffic shows to be wrong with the services that it calls.
+    pub fn traffic_troubles(&self) -> TrafficTroubles {
+        self.troubles.lock().clone()
+    }
+}
