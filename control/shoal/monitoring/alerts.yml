@@ -53,6 +53,36 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the connections to {{ $labels.service }} fail"
           description: "`shoal lb inspect {{ $labels.service }}` on a node that calls it names the backends."
 
+      # The rate of a single refusal lasts for 2 minutes, so only repeated ones fire.
+      - alert: ShoalConnectionsRefused
+        expr: sum by (service) (rate(shoal_lb_refused_connections_total[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "connections to {{ $labels.service }} are refused, because no task serves"
+          description: "`shoal service explain {{ $labels.service }}` says why."
+
+      # Clients also abandon connections to healthy tasks, so only resets and closes count against a task.
+      - alert: ShoalConnectionsBreak
+        expr: >-
+          sum by (service, backend) (rate(shoal_lb_broken_connections_total{reason!="abandoned"}[5m]))
+          / sum by (service, backend) (rate(shoal_lb_broken_connections_total[5m])
+          or rate(shoal_lb_response_seconds_count{request="first"}[5m])) > 0.05
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.backend }} ends {{ $value | humanizePercentage }} of its connections without a response"
+          description: "`shoal service logs {{ $labels.service }}` may say why."
+
+      # Nodes keep giving an avoided task another try, so its series may have gaps, and its symptom may change.
+      - alert: ShoalTaskAvoided
+        expr: min by (service, backend) (min_over_time(shoal_lb_backend_share[2m])) < 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "the load balancer keeps avoiding {{ $labels.backend }}"
+          description: "`shoal status` on a manager says why. Check that task and its node."
+
       - alert: ShoalHandshakesSlow
         expr: >-
           histogram_quantile(0.99, sum by (service, le)

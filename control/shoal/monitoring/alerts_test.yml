@@ -92,6 +92,66 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'shoal_lb_refused_connections_total{service="db", instance="a"}'
+        values: "0+2x30"
+      - series: 'shoal_lb_refused_connections_total{service="once", instance="a"}'
+        values: "0 0 50x28"
+      # db.1 breaks a tenth, db.2 never responds, and the clients of db.3 cancel half of their requests.
+      - series: 'shoal_lb_response_seconds_count{service="db", backend="db.1", request="first"}'
+        values: "0+540x30"
+      - series: 'shoal_lb_response_seconds_count{service="db", backend="db.1", request="later"}'
+        values: "0+6000x30"
+      - series: 'shoal_lb_broken_connections_total{service="db", backend="db.1", reason="reset"}'
+        values: "0+30x30"
+      - series: 'shoal_lb_broken_connections_total{service="db", backend="db.1", reason="closed"}'
+        values: "0+30x30"
+      - series: 'shoal_lb_broken_connections_total{service="db", backend="db.2", reason="reset"}'
+        values: "0+60x30"
+      - series: 'shoal_lb_response_seconds_count{service="db", backend="db.3", request="first"}'
+        values: "0+300x30"
+      - series: 'shoal_lb_broken_connections_total{service="db", backend="db.3", reason="reset"}'
+        values: "0+6x30"
+      - series: 'shoal_lb_broken_connections_total{service="db", backend="db.3", reason="abandoned"}'
+        values: "0+300x30"
+      # db.1 is avoided with a pause and for two reasons, and db.2 only for three minutes.
+      - series: 'shoal_lb_backend_share{service="db", backend="db.1", instance="a", symptom="silent"}'
+        values: "0x4 stale"
+      - series: 'shoal_lb_backend_share{service="db", backend="db.1", instance="a", symptom="slow"}'
+        values: "_x6 0.25x20"
+      - series: 'shoal_lb_backend_share{service="db", backend="db.2", instance="a", symptom="slow"}'
+        values: "0.5x3 stale"
+    alert_rule_test:
+      - { alertname: ShoalConnectionsRefused, eval_time: 4m, exp_alerts: [] }
+      - alertname: ShoalConnectionsRefused
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, service: db }
+            exp_annotations:
+              summary: "connections to db are refused, because no task serves"
+              description: "`shoal service explain db` says why."
+      - { alertname: ShoalConnectionsBreak, eval_time: 9m, exp_alerts: [] }
+      - alertname: ShoalConnectionsBreak
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, service: db, backend: db.1 }
+            exp_annotations:
+              summary: "db.1 ends 10% of its connections without a response"
+              description: "`shoal service logs db` may say why."
+          - exp_labels: { severity: warning, service: db, backend: db.2 }
+            exp_annotations:
+              summary: "db.2 ends 100% of its connections without a response"
+              description: "`shoal service logs db` may say why."
+      - { alertname: ShoalTaskAvoided, eval_time: 9m, exp_alerts: [] }
+      - alertname: ShoalTaskAvoided
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, service: db, backend: db.1 }
+            exp_annotations:
+              summary: "the load balancer keeps avoiding db.1"
+              description: "`shoal status` on a manager says why. Check that task and its node."
+
+  - interval: 1m
+    input_series:
       - series: 'shoal_lb_connections_total{service="web", instance="a"}'
         values: "0+600x30"
       - series: 'shoal_lb_failed_connections_total{service="web", instance="a", reason="refused"}'

@@ -14,8 +14,15 @@ use std::{
 };
 
 const ADDRESS: &str = "127.0.0.1:9090";
-/// Alerts whose expression is empty on a healthy, new cluster, even without the final comparison.
-const QUIET: [&str; 3] = ["ShoalNotDiscovered", "ShoalServiceWithoutBackends", "ShoalCallsSlower"];
+/// Panels and alerts whose expression is empty on a healthy, new cluster, even without the final
+/// comparison.
+const QUIET: [&str; 5] = [
+    "Avoided backends",
+    "ShoalTaskAvoided",
+    "ShoalNotDiscovered",
+    "ShoalServiceWithoutBackends",
+    "ShoalCallsSlower",
+];
 
 /// Uses every feature that has a panel or an alert.
 const WORKLOAD: &str = r#"
