@@ -292,6 +292,48 @@ pub struct BalancedTask {
     /// Bytes and packets, if it runs on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traffic: Option<BalancedTraffic>,
+    /// How it has responded over TCP, if this node has sent it a request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub responses: Option<BalancedResponses>,
+}
+
+/// What became of the requests on a task's TCP connections, whatever their protocol.
+///
+/// Times are sums and not histograms, because every node reports every task every second.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct BalancedResponses {
+    /// Connections that got a first response.
+    pub first: u64,
+    /// The sum of the times until their first bytes, microseconds.
+    pub first_micros: u64,
+    /// Later responses on open connections that were sampled.
+    pub later: u64,
+    /// The sum of the times until their first bytes, microseconds.
+    pub later_micros: u64,
+    /// Connections that the task reset without a response.
+    pub reset: u64,
+    /// Connections that the task closed without a response.
+    pub closed: u64,
+    /// Connections whose client gave up before a response.
+    pub abandoned: u64,
+}
+
+impl BalancedResponses {
+    /// Responses whose time was measured.
+    pub fn timed(&self) -> u64 {
+        self.first.saturating_add(self.later)
+    }
+
+    /// The sum of their times, microseconds.
+    pub fn micros(&self) -> u64 {
+        self.first_micros.saturating_add(self.later_micros)
+    }
+
+    /// Connections that the task accepted, and that ended without any response.
+    pub fn broken(&self) -> u64 {
+        self.reset.saturating_add(self.closed).saturating_add(self.abandoned)
+    }
 }
 
 /// Traffic of a task, IP headers included.

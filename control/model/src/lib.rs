@@ -87,8 +87,8 @@ pub use assignment::{
     AssignedTask, NodeAssignment, NodeTable, TableNetwork, TablePeer, TableService, TableTask,
 };
 pub use balancer::{
-    BackendState, BalancedPort, BalancedService, BalancedTask, BalancedTraffic, BalancedVip,
-    Balancer, Flow, FlowEnd, FlowFilter, FlowLine, Verdict,
+    BackendState, BalancedPort, BalancedResponses, BalancedService, BalancedTask, BalancedTraffic,
+    BalancedVip, Balancer, Flow, FlowEnd, FlowFilter, FlowLine, Verdict,
 };
 pub use bans::{
     Ban, BanAction, BanChange, BanList, BanOutcome, BanRequest, BanUpdate, ClusterBans, ListedBan,

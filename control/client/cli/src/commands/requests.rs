@@ -23,7 +23,8 @@ pub(super) fn number(rate: f64) -> String {
     if rate == 0.0 || rate >= 10.0 { format!("{rate:.0}") } else { format!("{rate:.1}") }
 }
 
-fn latency(micros: Option<u32>) -> String {
+/// A time in milliseconds or seconds, or a dash.
+pub(super) fn latency(micros: Option<u32>) -> String {
     match micros.map(f64::from) {
         None => "-".to_owned(),
         Some(micros) if micros < 1e6 => format!("{}ms", number(micros / 1e3)),

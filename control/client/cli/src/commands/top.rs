@@ -1,5 +1,6 @@
 //! `top`: the services of the cluster or of a node, and the requests between them, on the whole terminal.
 //! [`view`] makes the lines and is pure. This file has the terminal, the keys and the clock.
+mod columns;
 mod pairs;
 mod rates;
 mod sources;

@@ -196,6 +196,7 @@ fn backend(input: &StatusInput<'_>, task: &TableTask) -> BalancedTask {
             sent_bytes: traffic.tx_bytes,
             sent_packets: traffic.tx_packets,
         }),
+        responses: None,
     }
 }
 

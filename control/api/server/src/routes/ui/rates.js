@@ -4,7 +4,10 @@ import { entry } from './lists.js';
 // The time that a rate covers, as for requests at the manager, and the time that a plot shows, ms.
 export const WINDOW = 10000;
 export const PLOTTED = 300000;
-const COUNTERS = ['connections', 'errors', 'bytes'];
+// The fields of a task's `Responses`. A task has none until the node sends it a request over TCP.
+const RESPONSES = ['First', 'FirstMicros', 'Later', 'LaterMicros', 'Reset', 'Closed', 'Abandoned'];
+const NO_RESPONSES = Object.fromEntries(RESPONSES.map((key) => [key, 0]));
+const COUNTERS = ['connections', 'errors', 'bytes', ...RESPONSES];
 
 // The tasks as all load balancers see them. Nodes count by themselves, so differences are taken for each.
 export function backendRates({ Balancers, Missing }, last) {
@@ -17,11 +20,11 @@ export function backendRates({ Balancers, Missing }, last) {
     for (const service of Services) {
       for (const task of service.Backends) {
         const bytes = task.Traffic ? task.Traffic.ReceivedBytes + task.Traffic.SentBytes : 0;
-        const count = { connections: task.Connections, errors: task.Refused + task.Unanswered, bytes };
+        const count = { connections: task.Connections, errors: task.Refused + task.Unanswered, bytes, ...NO_RESPONSES, ...task.Responses };
         now.counts.set(task.ID, count);
         const total = entry(tasks, task.ID, () => ({
           id: task.ID, name: task.Name, node: task.Node, service: service.Name,
-          states: new Map(), open: 0, connections: 0, errors: 0, bytes: 0,
+          states: new Map(), open: 0, connections: 0, errors: 0, bytes: 0, ...NO_RESPONSES,
         }));
         total.open += task.Active;
         entry(total.states, task.State, () => []).push(Node);

@@ -32,6 +32,19 @@ pub(super) struct Rate {
     pub(super) errors: f64,
     /// Retransmitted segments per second.
     pub(super) retransmits: f64,
+    /// Connections per second that were accepted, and ended without a response.
+    pub(super) broken: f64,
+    /// Responses per second whose time was measured.
+    responses: f64,
+    /// The sum of their times, in microseconds per second.
+    response_micros: f64,
+}
+
+impl Rate {
+    /// The mean time until a response begins. `None`: no response was measured.
+    pub(super) fn mean_response_micros(&self) -> Option<u32> {
+        (self.responses > 0.0).then(|| (self.response_micros / self.responses).round() as u32)
+    }
 }
 
 impl AddAssign for Rate {
@@ -41,6 +54,9 @@ impl AddAssign for Rate {
         self.bytes += other.bytes;
         self.errors += other.errors;
         self.retransmits += other.retransmits;
+        self.broken += other.broken;
+        self.responses += other.responses;
+        self.response_micros += other.response_micros;
     }
 }
 
@@ -130,12 +146,17 @@ impl Rates {
         let of = |task: &BalancedTask| {
             // The counts of a new task began at 0.
             let old = old.get(task.id.as_str()).copied().unwrap_or(&none);
+            let old_responses = old.responses.unwrap_or_default();
+            let responses = task.responses.unwrap_or_default();
             Rate {
                 active: task.active,
                 connections: rate(old.connections, task.connections),
                 bytes: rate(bytes(old), bytes(task)),
                 errors: rate(old.refused + old.unanswered, task.refused + task.unanswered),
                 retransmits: rate(old.retransmits, task.retransmits),
+                broken: rate(old_responses.broken(), responses.broken()),
+                responses: rate(old_responses.timed(), responses.timed()),
+                response_micros: rate(old_responses.micros(), responses.micros()),
             }
         };
         let mut rates = Rates { node: now.node.clone(), ..Rates::default() };

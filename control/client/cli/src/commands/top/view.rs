@@ -1,21 +1,18 @@
 //! The lines of the screen. Pure.
 use super::{
+    columns::{Layout, Row},
     pairs::{NONE, Table},
     rates::{Rate, Rates, ServiceRate, TaskRate},
 };
 use crate::{
     commands::requests::{gaps, number},
-    text::{ellipsis, natural, size, task_name},
+    text::{natural, size, task_name},
 };
 use clap::ValueEnum;
 use shoal_model::BackendState;
 use shoal_routes::RequestOverview;
 use std::cmp::Ordering;
 
-/// Width of all columns except the first, with the blanks before them.
-const COLUMNS: usize = 50;
-/// Minimum width of the first column.
-const MIN_NAME: usize = 12;
 /// Number of lines around the table: totals, headings, drops, keys.
 const AROUND: usize = 4;
 /// Reverse video, and back (ECMA-48, SGR).
@@ -36,9 +33,9 @@ pub enum Order {
     Active,
     /// Most bytes first
     Bytes,
-    /// Most failed connections, or the largest share of failed requests, first
+    /// Most failed and broken connections, or the largest share of failed requests, first
     Errors,
-    /// Slowest requests first
+    /// Slowest responses first
     Latency,
     /// By name
     Name,
@@ -59,10 +56,11 @@ impl Order {
 
     fn compare(self, a: (&str, &Rate), b: (&str, &Rate)) -> Ordering {
         let order = match self {
-            Order::Connections | Order::Latency => b.1.connections.total_cmp(&a.1.connections),
+            Order::Connections => b.1.connections.total_cmp(&a.1.connections),
             Order::Active => b.1.active.cmp(&a.1.active),
             Order::Bytes => b.1.bytes.total_cmp(&a.1.bytes),
-            Order::Errors => b.1.errors.total_cmp(&a.1.errors),
+            Order::Errors => (b.1.errors + b.1.broken).total_cmp(&(a.1.errors + a.1.broken)),
+            Order::Latency => b.1.mean_response_micros().cmp(&a.1.mean_response_micros()),
             Order::Name => Ordering::Equal,
         };
         order.then_with(|| natural(a.0, b.0))
@@ -80,10 +78,9 @@ pub(super) struct View {
 impl View {
     /// All lines, for a pipe or a file.
     pub(super) fn all(&self, rates: &Rates, requests: &RequestOverview) -> Vec<String> {
-        let names = self.rows(rates, usize::MAX).iter().map(|row| row.0.chars().count()).max();
-        let width = names.unwrap_or(0).max(MIN_NAME) + COLUMNS;
-        let mut lines = vec![totals(rates), headings(width)];
-        lines.extend(self.rows(rates, usize::MAX).iter().map(|row| line(row, width)));
+        let rows = self.rows(rates, usize::MAX);
+        let mut lines = vec![totals(rates)];
+        lines.extend(Layout::whole(&rows).lines(&rows));
         lines.push(drops(rates));
         lines.extend(missing(rates));
         if !requests.pairs.is_empty() {
@@ -115,10 +112,10 @@ impl View {
             notes.extend(gaps(requests));
         }
         let room = height.saturating_sub(AROUND + notes.len());
-        let width = columns.max(MIN_NAME + COLUMNS);
-        let pairs = Table::of_pairs(requests, self.order).lines(width);
+        let layout = Layout::fitted(columns, self.order);
+        let pairs = Table::of_pairs(requests, self.order).lines(layout.width());
         let rows = self.rows(rates, room - pairs.len().min(room / 2));
-        let services = [headings(width)].into_iter().chain(rows.iter().map(|row| line(row, width)));
+        let services = layout.lines(&rows);
         let mut lines = vec![cut(&totals(rates), columns)];
         lines.extend(table(services, columns).chain(table(pairs, columns)));
         lines.resize(room + 2, String::new());
@@ -164,13 +161,13 @@ impl View {
             let in_use = || service.tasks.iter().filter(|t| t.state != BackendState::Out);
             let serving = in_use().filter(|t| t.state == BackendState::Serving).count();
             let state = format!("{serving}/{}", in_use().count());
-            rows.push((service.name.clone(), state, service.rate));
+            rows.push(Row { name: service.name.clone(), state, rate: service.rate });
             if self.tasks {
                 let mut tasks: Vec<&TaskRate> = in_use().collect();
                 tasks.sort_by(|a, b| self.order.compare((&a.name, &a.rate), (&b.name, &b.rate)));
                 rows.extend(tasks.into_iter().map(|task| {
                     let name = format!("  {} {}", task.node, task_name(&task.name));
-                    (name, task.state.as_str().to_owned(), task.rate)
+                    Row { name, state: task.state.as_str().to_owned(), rate: task.rate }
                 }));
             }
         }
@@ -178,9 +175,6 @@ impl View {
         rows
     }
 }
-
-/// Name, state, rates.
-type Row = (String, String, Rate);
 
 /// Cuts the lines of a table, and marks the first one.
 fn table(lines: impl IntoIterator<Item = String>, columns: usize) -> impl Iterator<Item = String> {
@@ -211,32 +205,6 @@ fn drops(rates: &Rates) -> String {
     let all: Vec<String> =
         rates.drops.iter().map(|(reason, rate)| format!("{reason} {}", number(*rate))).collect();
     format!("Drops/s: {}", if all.is_empty() { "none".to_owned() } else { all.join(", ") })
-}
-
-fn headings(width: usize) -> String {
-    columns(width, "SERVICE", ["STATE", "ACTIVE", "NEW/S", "BYTES/S", "ERR/S", "RETR/S"])
-}
-
-fn line((name, state, rate): &Row, width: usize) -> String {
-    let cells = [
-        state.clone(),
-        rate.active.to_string(),
-        number(rate.connections),
-        amount(rate.bytes),
-        number(rate.errors),
-        number(rate.retransmits),
-    ];
-    columns(width, name, cells.each_ref().map(String::as_str))
-}
-
-fn columns(
-    width: usize,
-    name: &str,
-    [state, active, new, bytes, errors, retr]: [&str; 6],
-) -> String {
-    let first = width - COLUMNS;
-    let name = ellipsis(name, first);
-    format!("{name:first$} {state:>8} {active:>7} {new:>7} {bytes:>8} {errors:>7} {retr:>7}")
 }
 
 fn cut(line: &str, columns: usize) -> String {

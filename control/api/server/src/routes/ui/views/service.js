@@ -1,10 +1,10 @@
 // One service: its neighbours, tasks, mounts, requests and log.
 import { html } from '../dom.js';
-import { concealed, fromNow, number, percent, size } from '../format.js';
+import { concealed, fromNow, latency, number, percent, size } from '../format.js';
 import { byName, unique } from '../lists.js';
 import { map } from '../map.js';
 import { hostname } from '../model.js';
-import { badge, card, command, findings, joined, link, note, prose, table, toned } from '../parts.js';
+import { badge, card, command, detail, findings, joined, link, note, prose, table, toned } from '../parts.js';
 import { causes } from './overview.js';
 import { ports } from './services.js';
 import { ERRORS, figureColumns, pairTable, plots } from './traffic.js';
@@ -114,6 +114,22 @@ function frontendCard(page) {
   ]));
 }
 
+// The mean of a backend's `First` or `Later` responses.
+function responseTime(heading, kind) {
+  const mean = (row) => (row[kind] > 0 ? row[`${kind}Micros`] / row[kind] : undefined);
+  return [heading, (row) => latency(mean(row)), mean];
+}
+
+const brokenRate = (row) => row.Reset + row.Closed + row.Abandoned;
+
+function broken(row) {
+  const reasons = ['Reset', 'Closed', 'Abandoned'].filter((reason) => row[reason] > 0);
+  if (reasons.length === 0) return toned('idle', '0');
+  // A client may give up for reasons of its own.
+  const tone = row.Reset + row.Closed > 0 ? 'bad' : 'warning';
+  return [toned(tone, number(brokenRate(row))), detail(reasons.join(', ').toLowerCase())];
+}
+
 function backendTable({ backends }) {
   const rows = backends.filter(({ states }) => [...states.keys()].some((state) => state !== 'out'));
   // Nodes choose backends by themselves, so that one may avoid a task that others use.
@@ -124,8 +140,11 @@ function backendTable({ backends }) {
     ['Open', (row) => row.open],
     ['Connections/s', (row) => number(row.connections)],
     ERRORS,
+    ['Broken/s', broken, brokenRate],
+    responseTime('First response', 'First'),
+    responseTime('Later responses', 'Later'),
     ['Bytes/s', (row) => size(row.bytes)],
-  ]));
+  ]), note('A broken connection was accepted, and ended without a response. Times are means over 10 seconds.'));
 }
 
 function facts({ raw, stack, labels }) {

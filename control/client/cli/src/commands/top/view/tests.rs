@@ -2,7 +2,9 @@ use super::{
     super::rates::{Missing, States},
     *,
 };
-use shoal_model::{BalancedService, BalancedTask, BalancedTraffic, Balancer, Timestamp};
+use shoal_model::{
+    BalancedResponses, BalancedService, BalancedTask, BalancedTraffic, Balancer, Timestamp,
+};
 use shoal_routes::{Figures, PairFigures, TaskFigures};
 
 fn balancer(seconds: i64, connections: u64) -> Balancer {
@@ -49,11 +51,11 @@ fn rates_cover_the_time_between_two_states_and_the_busiest_comes_first() {
         lines,
         [
             "alpha: 2 services, 4 connections open, 40/s new, 20kB/s, 0 errors/s",
-            "SERVICE                      STATE  ACTIVE   NEW/S  BYTES/S   ERR/S  RETR/S",
-            "web                            1/1       3      30     10kB       0       0",
-            "  beta web.1.abcdefghijkl  serving       3      30     10kB       0       0",
-            "api                            1/1       1      10     10kB       0       0",
-            "  beta api.1.abcdefghijkl  serving       1      10     10kB       0       0",
+            "SERVICE                      STATE  ACTIVE   NEW/S  BYTES/S   ERR/S  RETR/S BROKEN/S LATENCY",
+            "web                            1/1       3      30     10kB       0       0        0       -",
+            "  beta web.1.abcdefghijkl  serving       3      30     10kB       0       0        0       -",
+            "api                            1/1       1      10     10kB       0       0        0       -",
+            "  beta api.1.abcdefghijkl  serving       1      10     10kB       0       0        0       -",
             "Drops/s: no_flow 10",
         ]
     );
@@ -153,4 +155,79 @@ fn nodes_add_up_and_one_that_is_new_brings_no_rate_of_its_past() {
         "{lines:?}"
     );
     assert_eq!(lines[6..], ["Drops/s: no_flow 15", "No response from delta"]);
+}
+
+/// A node's view of three tasks: `db.1` is healthy, `db.2` is slow, and `db.3` breaks connections.
+fn database(seconds: u64, slow_micros: u64) -> Balancer {
+    let healthy = BalancedResponses {
+        first: 10 * seconds,
+        first_micros: 10 * seconds * 2_000,
+        ..BalancedResponses::default()
+    };
+    let slow = BalancedResponses {
+        later: 10 * seconds,
+        later_micros: 10 * seconds * slow_micros,
+        ..BalancedResponses::default()
+    };
+    let breaking = BalancedResponses {
+        reset: 3 * seconds,
+        closed: 2 * seconds,
+        abandoned: seconds,
+        ..BalancedResponses::default()
+    };
+    let backends = (1..).zip([healthy, slow, breaking]).map(|(slot, responses)| BalancedTask {
+        id: slot.to_string(),
+        name: format!("db.{slot}.a"),
+        node: "beta".into(),
+        state: BackendState::Serving,
+        responses: Some(responses),
+        ..BalancedTask::default()
+    });
+    let service = BalancedService {
+        name: "db".into(),
+        backends: backends.collect(),
+        ..BalancedService::default()
+    };
+    Balancer { services: vec![service], ..balancer(seconds as i64, 0) }
+}
+
+fn database_rates() -> Rates {
+    let states = |seconds| States {
+        balancers: [
+            ("a".to_owned(), database(seconds, 100_000)),
+            ("b".to_owned(), database(seconds, 300_000)),
+        ]
+        .into(),
+        missing: Vec::new(),
+    };
+    Rates::of_all(&states(10), &states(12))
+}
+
+#[test]
+fn the_slow_task_and_the_one_that_breaks_connections_can_be_sorted_to_the_top() {
+    let lines = |order| View { order, ..VIEW }.all(&database_rates(), &RequestOverview::default());
+    assert_eq!(
+        lines(Order::Latency)[1..6],
+        [
+            "SERVICE          STATE  ACTIVE   NEW/S  BYTES/S   ERR/S  RETR/S BROKEN/S LATENCY",
+            "db                 3/3       0       0       0B       0       0       12   101ms",
+            "  beta db.2.a  serving       0       0       0B       0       0        0   200ms",
+            "  beta db.1.a  serving       0       0       0B       0       0        0   2.0ms",
+            "  beta db.3.a  serving       0       0       0B       0       0       12       -",
+        ]
+    );
+    assert!(lines(Order::Errors)[3].contains("db.3.a"));
+}
+
+#[test]
+fn a_narrow_terminal_shows_the_columns_that_explain_the_order() {
+    let headings = |order, width| {
+        let view = View { order, ..VIEW };
+        let lines = view.screen(&database_rates(), &RequestOverview::default(), (width, 24));
+        lines[1].replace(PLAIN, "").split_whitespace().skip(4).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(headings(Order::Connections, 80), "BYTES/S ERR/S RETR/S");
+    assert_eq!(headings(Order::Latency, 80), "ERR/S BROKEN/S LATENCY");
+    assert_eq!(headings(Order::Errors, 80), "ERR/S BROKEN/S LATENCY");
+    assert_eq!(headings(Order::Connections, 97), "BYTES/S ERR/S RETR/S BROKEN/S LATENCY");
 }
