@@ -350,6 +350,13 @@ impl Tables {
             .expect("EJECTED_UNTIL");
     }
 
+    /// Gives a task a verdict that does not expire.
+    pub fn verdict(&mut self, task: u64, share: u8, symptom: u8) {
+        let verdict = Ejection { until: u64::MAX / 2, share, symptom, ..Ejection::default() };
+        self.insert("EJECTIONS", EjectedKey::of_task(task), verdict);
+        self.eject(0, 0, 0);
+    }
+
     /// The ejection of a backend's port.
     pub fn ejection(&mut self, task: u64, port: u16) -> Option<Ejection> {
         self.hash("EJECTIONS").get(&ejected_key(task, port), 0).ok()

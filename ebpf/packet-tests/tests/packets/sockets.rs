@@ -127,6 +127,20 @@ in_a_cgroup! {
         assert_eq!(connect(key.sealed(&own), other), Err(Some(EHOSTUNREACH)));
         assert_eq!(connect(key.sealed(&own), own), Ok(()));
     }
+    fn an_unconnected_udp_socket_leaves_a_task_that_has_become_silent(f, cgroup) {
+        let vip = service(cgroup, f, 2, 53);
+        let socket = udp(f);
+        let (first, _) = ask(&socket, vip);
+        cgroup.tables.verdict(first, 0, shoal_maps::symptom::SLOW);
+        assert_eq!(ask(&socket, vip), (first, vip));
+        cgroup.tables.verdict(first, 0, shoal_maps::symptom::SILENT);
+        assert_eq!(ask(&socket, vip), (11 + 12 - first, vip));
+    }
+    fn a_call_to_a_vip_without_a_backend_counts_as_a_refusal(f, cgroup) {
+        let vip = service(cgroup, f, 0, 80);
+        assert_eq!(TcpStream::connect(vip).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+        assert_eq!(cgroup.tables.hash::<u64, u64>("REFUSALS").get(&WEB, 0).ok(), Some(1));
+    }
     fn tcp_to_a_vip_reaches_a_backend_and_its_peer_is_the_vip(f, cgroup) {
         let vip = service(cgroup, f, 1, 80);
         let mut stream = TcpStream::connect(vip).expect("connected");
