@@ -5,6 +5,7 @@ import json
 import os
 import socket
 import sys
+import threading
 import time
 
 ME = socket.gethostname()
@@ -14,6 +15,8 @@ def wsgi(request, start):
     """Answers with the task's name and the client's address, after the seconds in the query."""
     if request["PATH_INFO"] == "/begun":
         open("/tmp/begun", "w").close()
+    while os.path.exists("/tmp/hang"):
+        time.sleep(0.1)
     time.sleep(float(request["QUERY_STRING"] or 0))
     request["wsgi.input"].read()
     body = f"{ME} {request['REMOTE_ADDR'].removeprefix('::ffff:')}".encode()
@@ -37,6 +40,22 @@ def ask(host, port, count, method="GET", path="/", *headers):
         if count == "0":
             open("/tmp/asking", "w").close()
     print(json.dumps(answers))
+
+
+def crowd(host, port, rate, path):
+    """Opens so many connections a second until /tmp/stop exists. Each client waits for one second."""
+    def visit():
+        connection = http.client.HTTPConnection(host, int(port), timeout=1)
+        try:
+            connection.request("GET", path)
+            connection.getresponse().read()
+        except (OSError, http.client.HTTPException):
+            pass
+        connection.close()
+
+    while not os.path.exists("/tmp/stop"):
+        threading.Thread(target=visit).start()
+        time.sleep(1 / float(rate))
 
 
 def timed(host, port):

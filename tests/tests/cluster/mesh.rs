@@ -1,5 +1,7 @@
 //! Requests between services, with grpcio, gunicorn and nginx. The containers have this machine's programs.
 
+mod trouble;
+
 use crate::fixture::{Scene, cluster};
 use anyhow::ensure;
 use shoal_test_support::timing;

@@ -10,6 +10,7 @@ use std::time::Duration;
 mod outages;
 mod overload;
 mod services;
+mod traffic;
 
 /// A cluster with a running service, and the reports of its nodes.
 struct Scene {
