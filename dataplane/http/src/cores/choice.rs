@@ -84,10 +84,11 @@ impl<'a, F: Fn(usize) -> &'a RefCell<Standing>> Choice<F> {
     }
 }
 
-/// A new server's lack of load is no merit, or it would get a flood.
+/// A quarter more load counts, and so does one request while there are few: a replica with two workers
+/// makes the third request wait. A new server's lack of load is no merit, or it would get a flood.
 fn is_clearly_better(one: &Standing, other: &Standing, now: Duration) -> bool {
     let cost = |own: &Standing, beside| (u64::from(own.common.load()) + 1) * own.handicap(beside);
-    cost(other, one) > cost(one, other) * 3 / 2 + 1 && one.share_beside(other, now) == 256
+    cost(other, one) > cost(one, other) * 5 / 4 && one.share_beside(other, now) == 256
 }
 
 #[cfg(test)]
