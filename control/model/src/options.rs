@@ -24,9 +24,9 @@ use shoal_labels::CANARY_OF;
 pub use shoal_labels::HTTP_PORTS as HTTP_PORTS_LABEL;
 use shoal_labels::{
     AFFINITY, AFFINITY_TIMEOUT, ALGORITHM, ALLOW_FROM, ALLOW_TO, CANARY_HEADER, CANARY_WEIGHT,
-    DNS_NETWORKS as NETWORKS, DNS_PORTS as PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT,
-    POLICY_LIMITED as LIMITED, PREFER, PREFER_LOCAL, RUN_OF, SCALE_MIN, SPILL_AT, TRANSPORT, WAIT,
-    WATCH, name,
+    DNS_NETWORKS as NETWORKS, DNS_PORTS as PORTS, HTTP_MAX_REQUESTS, HTTP_RETRIES, HTTP_RETRY_ON,
+    HTTP_TIMEOUT, POLICY_LIMITED as LIMITED, PREFER, PREFER_LOCAL, RUN_OF, SCALE_MIN, SPILL_AT,
+    TRANSPORT, WAIT, WATCH, name,
 };
 use shoal_labels::{InvalidValue, Watch, parse_flag, parse_integer, parse_time};
 use std::{collections::BTreeMap, net::IpAddr};
@@ -42,7 +42,8 @@ const POLICY_ENTRIES: &str = "at most 64 service names separated by commas, and 
     clients of published ports; a name may be followed by :PORT, methods and paths";
 
 /// Labels that nodes need too. The crate `shoal-routes` checks them.
-const FOR_REQUESTS: [&str; 4] = [HTTP_PORTS_LABEL, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT];
+const FOR_REQUESTS: [&str; 5] =
+    [HTTP_PORTS_LABEL, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT, HTTP_MAX_REQUESTS];
 
 /// Label that `docker stack deploy` gives to the services of a stack. Their names begin with the
 /// stack's.

@@ -7,6 +7,7 @@ pub(crate) mod grpc;
 pub(crate) mod headers;
 pub(crate) mod idleness;
 pub(crate) mod notices;
+pub(crate) mod overload;
 pub(crate) mod passwords;
 pub(crate) mod preview;
 pub(crate) mod proxy_protocol;
@@ -22,3 +23,5 @@ pub(crate) mod urls;
 
 #[cfg(test)]
 mod cases;
+#[cfg(test)]
+mod simulation;

@@ -50,6 +50,8 @@ pub(crate) struct Usage {
     /// Requests in progress, the time since when they are so many, and the sum of their times.
     open: Cell<(u32, Duration, Duration)>,
     pub(crate) waiting: Cell<u32>,
+    /// Requests rejected for overload since the last report.
+    pub(crate) shed: Cell<u64>,
     pub(crate) counts: RefCell<ServiceCounts>,
 }
 
@@ -115,6 +117,7 @@ impl Ledger {
                 tasks: take(tasks, |tally| tally),
                 busy_micros: busy.as_micros() as u64,
                 waiting: usage.waiting.get(),
+                shed: usage.shed.take(),
                 ..ServiceTraffic::default()
             };
             if own != ServiceTraffic::default() {
@@ -158,6 +161,7 @@ pub(crate) fn add(all: &mut Traffic, more: Traffic) {
         ours.name = theirs.name;
         ours.busy_micros += theirs.busy_micros;
         ours.waiting += theirs.waiting;
+        ours.shed += theirs.shed;
         for (ours, theirs) in [(&mut ours.callers, theirs.callers), (&mut ours.tasks, theirs.tasks)]
         {
             theirs.into_iter().for_each(|(key, tally)| ours.entry(key).or_default().add(&tally));

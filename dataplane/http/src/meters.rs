@@ -28,6 +28,7 @@ pub(crate) enum Refusal {
     Timeout,
     Budget,
     Response,
+    Overload,
     // The others concern only callers.
     Policy,
     Destination,
@@ -66,7 +67,7 @@ pub const MESH_METRICS: [[&str; 4]; 4] = [
     ],
 ];
 
-const REASONS: [&str; 20] = [
+const REASONS: [&str; 21] = [
     "connections",
     "handshake",
     "malformed",
@@ -81,6 +82,7 @@ const REASONS: [&str; 20] = [
     "timeout",
     "budget",
     "response",
+    "overload",
     "policy",
     "destination",
     "streams",

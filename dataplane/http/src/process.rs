@@ -7,6 +7,7 @@ mod confinement;
 pub(crate) mod destinations;
 pub(crate) mod health;
 pub(crate) mod keeper;
+mod limiters;
 mod listeners;
 mod reports;
 pub(crate) mod snapshot;

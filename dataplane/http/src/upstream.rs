@@ -8,6 +8,7 @@ mod http1;
 mod http2;
 mod inquiry;
 mod peer;
+mod place;
 mod pool;
 mod replay;
 mod search;
@@ -17,6 +18,7 @@ mod windows;
 pub(crate) use departure::{Departure, Departures};
 pub(crate) use dialer::{Dialer, Host, Io, Sender, Target, tls_connector};
 pub(crate) use peer::{Lease, Peer};
+pub(crate) use place::{Entrance, is_rejection};
 pub(crate) use pool::{Peers, Pool, Server, stable_hash};
 pub(crate) use search::{Retry, Search, Source};
 pub(crate) use session::Session;
@@ -38,6 +40,7 @@ use http::{
     request::Parts,
 };
 use hyper::body::Body as _;
+use place::Place;
 use replay::Replay;
 use std::{borrow::Cow, io, net::IpAddr, rc::Rc, time::Duration};
 
@@ -146,7 +149,22 @@ pub(crate) async fn forward(
     search.visitor = sending.visitor;
     let logs_in = headers::has_connection_login(&head.headers, AUTHORIZATION);
     let spelling = sending.session.and_then(Session::spelling);
+    let mut place = None;
+    if let Some(entrance) = search.pool.entrance.clone() {
+        place = Place::take(worker, entrance, client, search.now()).await;
+        match &place {
+            Some(place) if place.has_queued => search.handle_pause(),
+            Some(_) => {}
+            None => {
+                search.handle_shed();
+                return place::rejection(head);
+            }
+        }
+    }
     let status = loop {
+        if let Some(place) = &mut place {
+            place.sent = None;
+        }
         let (member, mut lease) = match search.next(sticky).await {
             Ok(found) => found,
             Err(status) => break status,
@@ -181,6 +199,9 @@ pub(crate) async fn forward(
         let reader = body.reader(lease.is_http2() || has_retries);
         let sent_at = if is_reused { lease.attempt.time } else { worker.now() };
         let reader = lease.attempt.handle_sent(client, search.is_free(), reader, sent_at);
+        if let Some(place) = &mut place {
+            place.sent = lease.attempt.sent_at();
+        }
         let limit_ms = options.and_then(|options| options.timeout_ms);
         let path = match lease.is_http2() {
             true => targets::encoded(head).as_bytes().into(),
@@ -243,15 +264,27 @@ pub(crate) async fn forward(
             && lease.size_hint().exact().is_none()
             && departure::is_stream(response.headers());
         lease.attempt.is_rejected = status.is_client_error() || grpc.is_some_and(|code| code != 0);
-        lease.attempt.handle_head(worker.now(), is_error);
+        let is_shed = is_error && is_rejection(response.headers());
+        if is_shed {
+            lease.attempt.handle_rejection(worker.now());
+        } else {
+            lease.attempt.handle_head(worker.now(), is_error);
+        }
         let ending = Ending::Answer(status, grpc);
-        if has_retries && body.is_whole() && search.handle_ending(&lease, &head.method, ending) {
+        if has_retries
+            && !is_shed
+            && body.is_whole()
+            && search.handle_ending(&lease, &head.method, ending)
+        {
             continue;
         }
-        if is_error && is_safe && search.handle_failed_trial(&lease) {
+        if is_error && !is_shed && is_safe && search.handle_failed_trial(&lease) {
             continue;
         }
         body.forget();
+        if let Some(place) = place {
+            place.handle_head(is_error, lease.attempt.time);
+        }
         if let Some(cookie) = search.pool.plan.cookie_for(member, sticky) {
             response.headers_mut().append(SET_COOKIE, cookie);
         }
@@ -266,6 +299,12 @@ pub(crate) async fn forward(
         return response
             .map(|()| if has_switched { Body::Switched(lease) } else { Body::Task(lease) });
     };
+    match place {
+        // When the service's time limit passes, the proxy gives up as a client does.
+        Some(place) if status == StatusCode::GATEWAY_TIMEOUT => drop(place),
+        Some(place) => place.handle_head(true, worker.now()),
+        None => {}
+    }
     if let Some(call) = &mut search.call {
         call.handle_head(status, worker.now());
         call.handle_outcome(status.is_server_error());

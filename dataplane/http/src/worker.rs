@@ -17,7 +17,7 @@ use crate::{
     },
     serving,
     spool::Spool,
-    upstream::{Departure, Departures, Dialer, Peers, Pool, Server, Target},
+    upstream::{Departure, Departures, Dialer, Entrance, Peers, Pool, Server, Target},
 };
 use http::HeaderValue;
 use parking_lot::Mutex;
@@ -331,7 +331,11 @@ impl Worker {
         let own = own.collect();
         let name = caller.map_or(OUTSIDE_CALLER, |caller| &caller.about.name);
         let account = plan.service.as_ref().map(|service| self.ledger.account(service, name));
-        Rc::new(Pool::new(plan, own, account, caller, self.generation()))
+        let entrance = plan.service.clone().and_then(|service| {
+            let limiter = self.view().snapshot.limiters.get(&service)?;
+            Some(Rc::new(Entrance { limiter, service }))
+        });
+        Rc::new(Pool::new(plan, own, account, entrance, caller, self.generation()))
     }
 
     pub(crate) fn pool_named(&self, name: &str) -> Option<Rc<Pool>> {

@@ -15,7 +15,7 @@ pub type Mesh = BTreeMap<String, MeshService>;
 pub struct MeshService {
     /// Its name.
     pub name: String,
-    /// Its labels `shoal.http.ports`, `retries`, `retry-on` and `timeout`, as they were accepted.
+    /// Its labels `shoal.http.ports`, `retries`, `retry-on`, `timeout` and `max-requests`, as they were accepted.
     pub labels: BTreeMap<String, String>,
     /// Its VIPs with each of its HTTP ports. A canary may have none.
     pub destinations: Vec<Destination>,

@@ -1,12 +1,15 @@
-//! The labels that say how a service's requests are sent: ports, further attempts, and a time limit.
+//! The labels that say how a service's requests are sent: ports, further attempts, and limits.
 use crate::values;
 use serde::{Deserialize, Serialize};
-use shoal_labels::{HTTP_PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT};
+use shoal_labels::{HTTP_MAX_REQUESTS, HTTP_PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT};
+use std::num::NonZero;
 
 /// Ports of one service. More are refused.
 pub const MAX_HTTP_PORTS: usize = 32;
 /// Further attempts of one request. More are refused.
 const MAX_RETRIES: u32 = 5;
+/// The highest fixed limit. No proxy holds that many requests.
+const MAX_FIXED_REQUESTS: u32 = 1_000_000;
 const DEFAULT_CAUSES: &str = "502,503,504,reset,unavailable";
 /// The statuses of gRPC in the order of their numbers, from 1.
 const GRPC_STATUSES: [&str; 16] = [
@@ -28,7 +31,7 @@ const GRPC_STATUSES: [&str; 16] = [
     "unauthenticated",
 ];
 
-/// What `shoal.http.ports`, `retries`, `retry-on` and `timeout` say.
+/// What `shoal.http.ports`, `retries`, `retry-on`, `timeout` and `max-requests` say.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RequestOptions {
@@ -40,6 +43,22 @@ pub struct RequestOptions {
     pub retry_on: RetryOn,
     /// For a task to begin its response once it has the whole request, milliseconds.
     pub timeout_ms: Option<u64>,
+    /// How many requests may wait for a response.
+    #[serde(skip_serializing_if = "MaxRequests::is_adaptive")]
+    pub max_requests: MaxRequests,
+}
+
+/// How many of one proxy's requests may wait for a service's response heads.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MaxRequests {
+    /// The proxy finds a limit while the service is overloaded.
+    #[default]
+    Adaptive,
+    /// This many, at all times.
+    Fixed(NonZero<u32>),
+    /// Any number.
+    Off,
 }
 
 /// Failures of requests that a task may have processed.
@@ -59,9 +78,10 @@ pub struct RetryOn {
 }
 
 impl RequestOptions {
-    pub(crate) const LABELS: [&str; 4] = [HTTP_PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT];
+    pub(crate) const LABELS: [&str; 5] =
+        [HTTP_PORTS, HTTP_RETRIES, HTTP_RETRY_ON, HTTP_TIMEOUT, HTTP_MAX_REQUESTS];
 
-    /// Reads the four labels among those of a service.
+    /// Reads these labels among those of a service.
     ///
     /// # Errors
     ///
@@ -79,6 +99,7 @@ impl RequestOptions {
                 HTTP_TIMEOUT => {
                     values::duration(value).map(|ms| options.timeout_ms = (ms > 0).then_some(ms))
                 }
+                HTTP_MAX_REQUESTS => MaxRequests::read(value).map(|max| options.max_requests = max),
                 _ => Ok(()),
             };
             read.map_err(|cause| format!("label {label}: {cause}"))?;
@@ -91,6 +112,20 @@ impl RequestOptions {
             return Err(format!("label {HTTP_RETRY_ON}: timeout needs the label {HTTP_TIMEOUT}"));
         }
         Ok(options)
+    }
+}
+
+impl MaxRequests {
+    fn read(text: &str) -> Result<MaxRequests, String> {
+        match text.parse::<NonZero<u32>>() {
+            Ok(count) if count.get() <= MAX_FIXED_REQUESTS => Ok(MaxRequests::Fixed(count)),
+            _ if text.eq_ignore_ascii_case("off") => Ok(MaxRequests::Off),
+            _ => Err(format!("{text:?} is not off or a number from 1 to {MAX_FIXED_REQUESTS}")),
+        }
+    }
+
+    fn is_adaptive(&self) -> bool {
+        *self == MaxRequests::Adaptive
     }
 }
 

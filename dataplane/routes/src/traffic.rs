@@ -8,6 +8,9 @@ pub const OUTSIDE_CALLER: &str = "outside";
 pub const LATENCY_CLASSES: usize = 41;
 /// The upper bound of the first class, microseconds. Every second class doubles it.
 const FIRST_BOUND: f64 = 100.0;
+/// Rejected requests raise a service's demand at most this many times. A proxy that rejects nearly all
+/// requests has too few others to estimate their cost.
+const MAX_DEMAND_FACTOR: u64 = 10;
 
 /// What one proxy, or one node, has counted since its last report.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -52,6 +55,24 @@ pub struct ServiceTraffic {
     pub busy_micros: u64,
     /// Requests that wait for a task now.
     pub waiting: u32,
+    /// Requests that were rejected because the service is overloaded. They are errors of their callers,
+    /// and no attempts of any task.
+    pub shed: u64,
+}
+
+impl ServiceTraffic {
+    /// The requests of all callers.
+    pub fn requests(&self) -> u64 {
+        self.callers.values().fold(0, |sum, tally| sum.saturating_add(tally.count))
+    }
+
+    /// [`ServiceTraffic::busy_micros`] as it would be if each rejected request had taken as long as the others.
+    pub fn demand(&self) -> Duration {
+        let requests = self.requests();
+        let admitted = requests.saturating_sub(self.shed).max(1);
+        let factor = (requests as f64 / admitted as f64).clamp(1.0, MAX_DEMAND_FACTOR as f64);
+        Duration::from_micros((self.busy_micros as f64 * factor) as u64)
+    }
 }
 
 /// Requests or attempts.
@@ -164,6 +185,18 @@ pub struct Span {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rejected_requests_count_as_demand() {
+        let demand = |count, shed| {
+            let callers = [("web".to_owned(), Tally { count, ..Tally::default() })].into();
+            ServiceTraffic { callers, shed, busy_micros: 600, ..Default::default() }
+                .demand()
+                .as_micros()
+        };
+        assert_eq!([demand(0, 0), demand(90, 0), demand(90, 30)], [600, 600, 900]);
+        assert_eq!([demand(90, 90), demand(90, u64::MAX)], [6000, 6000]);
+    }
 
     #[test]
     fn quantiles_of_a_sum_are_near_the_true_ones() {

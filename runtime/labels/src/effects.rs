@@ -1,8 +1,8 @@
 //! What each traffic label does at each kind of frontend. A new kind does not compile until every
 //! label says so. `control/node/network/src/combinations.rs` holds the tables against this.
 use crate::{
-    AFFINITY, ALGORITHM, ALLOW_CLIENTS, ALLOW_FROM, CANARY_OF, CHECK, DENY_CLIENTS, GROUP, PREFER,
-    PREFER_LOCAL, WAIT,
+    AFFINITY, ALGORITHM, ALLOW_CLIENTS, ALLOW_FROM, CANARY_OF, CHECK, DENY_CLIENTS, GROUP,
+    HTTP_MAX_REQUESTS, PREFER, PREFER_LOCAL, WAIT,
 };
 use Effect::{Applies, Exempt, Rejected};
 
@@ -85,9 +85,10 @@ const OWN_CHECK: Effect = Exempt("the second name leads only to tasks that pass 
 const INTERNAL: Effect = Exempt("lists of clients are for callers outside the cluster");
 const BY_ROUTE: Effect = Exempt("routes have their own list, `shoal.http.allow`");
 const OWN_ROUTE: Effect = Exempt("each member's route leads to its own tasks");
+const NO_PROXY: Effect = Exempt("only the HTTP proxies see requests");
 
 /// The columns are VIP, second name, task address, published port, host-mode port, mesh port and route.
-pub const TRAFFIC_LABELS: [TrafficLabel; 11] = [
+pub const TRAFFIC_LABELS: [TrafficLabel; 12] = [
     row(ALGORITHM, [Applies, Applies, ONE_TASK, BY_HASH, ONE_TASK, BY_LOAD, BY_LOAD]),
     row(AFFINITY, [Applies, Applies, ONE_TASK, Applies, ONE_TASK, Applies, Applies]),
     row(PREFER_LOCAL, [Applies, Applies, ONE_TASK, BY_HASH, ONE_TASK, Applies, Applies]),
@@ -96,6 +97,7 @@ pub const TRAFFIC_LABELS: [TrafficLabel; 11] = [
     row(CANARY_OF, [Applies, OWN_CHECK, ONE_TASK, Applies, ONE_TASK, Applies, Applies]),
     row(CHECK, [Applies, OWN_CHECK, ONE_TASK, Applies, Applies, Applies, Applies]),
     row(GROUP, [Applies, Applies, ONE_TASK, Applies, ONE_TASK, Rejected, OWN_ROUTE]),
+    row(HTTP_MAX_REQUESTS, [NO_PROXY, NO_PROXY, NO_PROXY, NO_PROXY, NO_PROXY, Applies, Applies]),
     row(ALLOW_FROM, [Applies, Applies, Applies, Applies, Applies, Applies, Applies]),
     row(ALLOW_CLIENTS, [INTERNAL, INTERNAL, INTERNAL, Applies, Applies, INTERNAL, BY_ROUTE]),
     row(DENY_CLIENTS, [INTERNAL, INTERNAL, INTERNAL, Applies, Applies, INTERNAL, BY_ROUTE]),

@@ -155,6 +155,8 @@ labels! {
             "which failures are retried";
         HTTP_TIMEOUT "shoal.http.timeout" [Service Container] PLAIN Free Time("such as `2s`; `0` disables it"), "none",
             "how long each attempt waits for response headers before 504; streams are not cut";
+        HTTP_MAX_REQUESTS "shoal.http.max-requests" [Service Container] PLAIN Free Form("`1` to `1000000`, or `off`"), "a limit only during overload",
+            "how many requests each proxy lets wait for the service's response headers; further requests get 503";
     }
     "updates" {
         VERIFY "shoal.update.verify" [Service] GUARD Free FLAG, "`false`",

@@ -4,7 +4,8 @@ use crate::fixture::{own_swarm, sh, sh_fails};
 use anyhow::ensure;
 use shoal_labels::{
     AFFINITY, ALGORITHM, ALLOW_CLIENTS, ALLOW_FROM, CANARY_OF, CHECK, DENY_CLIENTS, Effect,
-    FrontendKind, GROUP, PREFER, PREFER_LOCAL, SECOND_CHECK, TRAFFIC_LABELS, TrafficLabel, WAIT,
+    FrontendKind, GROUP, HTTP_MAX_REQUESTS, PREFER, PREFER_LOCAL, SECOND_CHECK, TRAFFIC_LABELS,
+    TrafficLabel, WAIT,
 };
 use shoal_tests::{Cluster, RunningTask, WEB_IMAGE, patiently, wait_for};
 use std::{
@@ -15,9 +16,11 @@ use std::{
 
 /// Requests in a row. All reach the same of three tasks by chance once in thousands.
 const COUNT: usize = 9;
-/// Serves its host name as the page, and has a file of that name.
+/// Serves its host name as the page, and has a file of that name. [`SLOW_PAGE`] takes half a second.
 const SERVER: &str = "mkdir /site; hostname >/site/index.html; touch /site/$(hostname); \
-    httpd -p 80 -h /site; httpd -f -p 81 -h /site";
+    mkdir /site/cgi-bin; printf \"#!/bin/sh\\nsleep 0.5; echo; hostname\" >/site/cgi-bin/slow; \
+    chmod +x /site/cgi-bin/slow; httpd -p 80 -h /site; httpd -f -p 81 -h /site";
+const SLOW_PAGE: &str = "/cgi-bin/slow";
 const CONNECT_TIME: Duration = Duration::from_secs(1);
 const BASE_CHECK: &str = "http:80/";
 const FAILING_CHECK: &str = "http:80/missing";
@@ -193,14 +196,14 @@ impl Scene {
     }
 
     /// One request, without a limit on its time.
-    fn is_served(&self, kind: FrontendKind) -> bool {
+    fn is_served(&self, kind: FrontendKind, path: &str) -> bool {
         let node = self.cluster.node(2).addr();
         let get = |url: String| {
-            let script = format!("wget -qO- {url}");
+            let script = format!("wget -qO- {url}{path}");
             self.cluster.exec(&self.caller, &script).unwrap().stdout.starts_with("node")
         };
         let visit = |port: u16| {
-            let response = self.cluster.client(0).http_get(&format!("http://{node}:{port}/"));
+            let response = self.cluster.client(0).http_get(&format!("http://{node}:{port}{path}"));
             response.is_ok_and(|response| response.status == 200)
         };
         match kind {
@@ -231,7 +234,7 @@ impl Scene {
         })
         .unwrap();
         thread::scope(|scope| {
-            let request = |&kind| (kind, scope.spawn(move || self.is_served(kind)));
+            let request = |&kind| (kind, scope.spawn(move || self.is_served(kind, "/")));
             thread::sleep(HELD);
             let requests = Vec::from_iter(kinds.iter().map(request));
             thread::sleep(HELD);
@@ -241,6 +244,36 @@ impl Scene {
             }
         });
         sh(manager, &format!("shoal service update -d --label-rm {WAIT} web"));
+    }
+
+    /// Of two slow requests at once, a limit of one rejects the second.
+    fn walk_max_requests(&self, label: &TrafficLabel) {
+        let update = |change: &str| {
+            sh(self.cluster.node(0), &format!("shoal service update -d {change} web"))
+        };
+        let expect = |kind: FrontendKind| {
+            let expected = if label.effect(kind) == Effect::Applies { 1 } else { 2 };
+            wait_for(&format!("{expected} responses at the {}", kind.noun()), patiently(), || {
+                let served = thread::scope(|scope| {
+                    let requests =
+                        [(); 2].map(|()| scope.spawn(|| self.is_served(kind, SLOW_PAGE)));
+                    requests
+                        .into_iter()
+                        .map(|request| usize::from(request.join().unwrap()))
+                        .sum::<usize>()
+                });
+                ensure!(served == expected, "{served} were served");
+                Ok(())
+            })
+            .unwrap();
+        };
+        update(&format!("--label-add {HTTP_MAX_REQUESTS}=1"));
+        thread::scope(|scope| {
+            for kind in FrontendKind::ALL {
+                scope.spawn(move || expect(kind));
+            }
+        });
+        update(&format!("--label-rm {HTTP_MAX_REQUESTS}"));
     }
 
     /// A group excludes the mesh port, so this comes last.
@@ -288,6 +321,7 @@ fn each_label_works_at_the_frontends_that_its_row_declares() {
         match label.name {
             PREFER => scene.walk_at_a_distance(label),
             WAIT => scene.walk_wait(label),
+            HTTP_MAX_REQUESTS => scene.walk_max_requests(label),
             GROUP => scene.walk_group(label),
             name => scene.walk(label, case(name)),
         }

@@ -4,6 +4,7 @@ use super::{
     certificates::{Certificates, Keyring, Unusable},
     destinations::{self, Destinations},
     health::{Check, Health},
+    limiters::Limiters,
     targets::Targets,
 };
 use crate::{
@@ -40,6 +41,7 @@ pub(crate) struct Snapshot {
     pub(crate) targets: Targets,
     /// The ids of their services.
     pub(crate) services: HashSet<String>,
+    pub(crate) limiters: Limiters,
     /// By the ids of the services that have one.
     pub(crate) gaps: HashMap<String, Gap>,
     /// See [`ServiceTasks::silent`].
@@ -203,6 +205,7 @@ impl Builder {
             destinations: Destinations::new(),
             targets: Targets::default(),
             services: HashSet::new(),
+            limiters: Limiters::default(),
             gaps: HashMap::new(),
             silent: HashSet::new(),
         });
@@ -264,7 +267,9 @@ impl Builder {
         let present = destinations.values().filter(|plan| plan.left.is_none());
         let all = present.flat_map(|plan| &plan.branches).map(|branch| &branch.pool).chain(&pools);
         let targets = old.targets.with_pools(all.clone());
-        let services = all.flat_map(|pool| &pool.service).map(|own| own.id.clone()).collect();
+        let services = all.flat_map(|pool| &pool.service);
+        let limiters = old.limiters.with_services(services.clone());
+        let services = services.map(|own| own.id.clone()).collect();
         let bans = bans.map_or(old.bans.clone(), |change| {
             change.apply(&mut self.bans);
             Arc::new(Bans::new(&self.bans))
@@ -277,6 +282,7 @@ impl Builder {
             destinations,
             targets,
             services,
+            limiters,
             gaps: self.gaps(),
             silent: self.silent(),
         });

@@ -92,8 +92,11 @@ pub(super) async fn respond(
         Ok((pool, sending)) => upstream::forward(worker, pool, head, body, &sending).await,
         Err(status) => plain(status),
     };
-    // Only the proxy's own responses are whole.
-    if !matches!(response.body(), Body::Whole(_)) || !grpc::is_call(head) {
+    // Only the proxy's own responses are whole. A rejection for overload has gRPC's form already.
+    if !matches!(response.body(), Body::Whole(_))
+        || !grpc::is_call(head)
+        || upstream::is_rejection(response.headers())
+    {
         return response;
     }
     let message = match response.status() {

@@ -2,7 +2,7 @@
 //! break off or have gRPC's status in its trailers.
 use super::{
     Server,
-    inquiry::{Inquiry, Witness},
+    inquiry::{Inquiry, SentAt, Witness},
 };
 use crate::{body::Body, cores::common, ledger::Call, worker::Worker};
 use std::{rc::Rc, time::Duration};
@@ -84,6 +84,17 @@ impl Attempt {
         let (inquiry, body) = Inquiry::begin(witness, body, now);
         self.inquiry = Some(inquiry);
         body
+    }
+
+    pub(super) fn sent_at(&self) -> Option<SentAt> {
+        self.inquiry.as_ref().map(|inquiry| inquiry.sent.clone())
+    }
+
+    /// The task has passed on a rejection by another proxy. It is alive, and neither fast nor failing.
+    pub(super) fn handle_rejection(&mut self, now: Duration) {
+        self.inquiry.take().inspect(|inquiry| inquiry.handle_answer(now));
+        self.time = now;
+        self.forget();
     }
 
     pub(super) fn handle_superseded(&mut self) {

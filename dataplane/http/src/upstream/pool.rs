@@ -1,5 +1,5 @@
 //! The servers that share requests, as one worker knows them for the outside or for one caller.
-use super::{Departure, Peer, Target};
+use super::{Departure, Entrance, Peer, Target};
 use crate::{
     caller::Caller,
     cores::{choice::Choice, standing::Standing},
@@ -71,6 +71,8 @@ pub(crate) struct Pool {
     pub(super) peers: Vec<Rc<Peer>>,
     /// `None` if its servers are no tasks.
     pub(super) account: Option<Rc<Account>>,
+    /// `None` if its requests are never limited.
+    pub(super) entrance: Option<Rc<Entrance>>,
     pub(super) generation: u64,
     turn: Cell<usize>,
     has_preferred: bool,
@@ -83,6 +85,7 @@ impl Pool {
         plan: Arc<PoolPlan>,
         peers: Vec<Rc<Peer>>,
         account: Option<Rc<Account>>,
+        entrance: Option<Rc<Entrance>>,
         caller: Option<&Caller>,
         generation: u64,
     ) -> Pool {
@@ -95,7 +98,7 @@ impl Pool {
         });
         let has_preferred = plan.members.iter().any(|member| member.preferred_below > 0);
         let turn = Cell::new(rand::random::<u16>().into());
-        Pool { plan, peers, account, generation, turn, has_preferred, order }
+        Pool { plan, peers, account, entrance, generation, turn, has_preferred, order }
     }
 
     /// Whether it has a server that is not known to refuse connections.

@@ -398,6 +398,26 @@ impl<'a> Search<'a> {
         status
     }
 
+    /// Counts the request as rejected for overload. No task has seen it, so none is blamed.
+    pub(super) fn handle_shed(&mut self) {
+        let status = self.refuse(Refusal::Overload, StatusCode::SERVICE_UNAVAILABLE);
+        if let Some(call) = &mut self.call {
+            call.account.usage.shed.update(|count| count + 1);
+            call.handle_head(status, self.worker.now());
+            call.handle_outcome(true);
+        }
+    }
+
+    /// The time at which the request came, unless it has waited since.
+    pub(super) fn now(&self) -> Duration {
+        self.begun.unwrap_or_else(|| self.worker.now())
+    }
+
+    /// The request may have waited, so its pool may be out of date.
+    pub(super) fn handle_pause(&mut self) {
+        self.begun = None;
+    }
+
     pub(super) fn has_attempts(&self) -> bool {
         self.attempts < self.retry.attempts
     }

@@ -4,6 +4,7 @@ mod balance;
 mod bounds;
 mod calls;
 mod life;
+mod overload;
 mod verdicts;
 
 use crate::{as_sent, clients::*, echo::echoing, fixture::*, logins};

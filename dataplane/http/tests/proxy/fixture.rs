@@ -86,6 +86,7 @@ pub(crate) async fn counted(
             let Some(own) = report.services.get(service) else { continue };
             sum.name.clone_from(&own.name);
             sum.busy_micros += own.busy_micros;
+            sum.shed += own.shed;
             for (ours, theirs) in [(&mut sum.callers, &own.callers), (&mut sum.tasks, &own.tasks)] {
                 theirs
                     .iter()

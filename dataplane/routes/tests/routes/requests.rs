@@ -1,5 +1,5 @@
 //! The labels for requests between services, and what a policy allows.
-use shoal_routes::{Access, RequestOptions, RetryOn, check_own_labels};
+use shoal_routes::{Access, MaxRequests, RequestOptions, RetryOn, check_own_labels};
 
 fn labels(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.split(';').map(|label| label.split_once('=').unwrap())
@@ -25,6 +25,14 @@ fn either_label_for_retries_has_a_default_for_the_other() {
 }
 
 #[test]
+fn the_limit_on_requests_is_adaptive_unless_a_label_fixes_it_or_turns_it_off() {
+    let read = |text| RequestOptions::read(labels(text)).unwrap().max_requests;
+    assert_eq!(read("shoal.http.ports=80"), MaxRequests::Adaptive);
+    assert_eq!(read("shoal.http.max-requests=8"), MaxRequests::Fixed(8.try_into().unwrap()));
+    assert_eq!(read("shoal.http.max-requests=Off"), MaxRequests::Off);
+}
+
+#[test]
 fn a_label_that_is_wrong_or_cannot_work_is_refused_by_its_name() {
     let many: Vec<_> = (1..=33).map(|port| port.to_string()).collect();
     for (key, value, cause) in [
@@ -38,6 +46,9 @@ fn a_label_that_is_wrong_or_cannot_work_is_refused_by_its_name() {
         ("retry-on", "non-idempotent", "no failure"),
         ("retry-on", "timeout", "needs the label shoal.http.timeout"),
         ("timeout", "soon", "not a duration"),
+        ("max-requests", "0", "not off or a number from 1"),
+        ("max-requests", "1000001", "not off or a number from 1"),
+        ("max-requests", "off", "needs the label shoal.http.ports or a route"),
     ] {
         let label = format!("shoal.http.{key}");
         let error = check_own_labels([(&*label, value)].into_iter()).unwrap_err();

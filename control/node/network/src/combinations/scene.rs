@@ -13,7 +13,7 @@ use shoal_model::{
     NetAddresses, NodeTable, ServiceOptions, TableService,
     checks::{CheckResult, TaskResults},
 };
-use shoal_routes::ServiceTasks;
+use shoal_routes::{MaxRequests, RequestOptions, ServiceTasks};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -35,6 +35,7 @@ pub(super) enum Feature {
     PreferLocal,
     Near,
     Wait,
+    MaxRequests,
     Sleep,
     Check,
     Single,
@@ -47,12 +48,13 @@ pub(super) enum Feature {
 }
 
 impl Feature {
-    pub(super) const ALL: [Feature; 14] = [
+    pub(super) const ALL: [Feature; 15] = [
         Feature::Algorithm,
         Feature::Affinity,
         Feature::PreferLocal,
         Feature::Near,
         Feature::Wait,
+        Feature::MaxRequests,
         Feature::Sleep,
         Feature::Check,
         Feature::Single,
@@ -90,6 +92,7 @@ impl Feature {
             Feature::PreferLocal => (labels::PREFER_LOCAL, "true"),
             Feature::Near => (labels::PREFER, "near"),
             Feature::Wait => (labels::WAIT, "30s"),
+            Feature::MaxRequests => (labels::HTTP_MAX_REQUESTS, "8"),
             Feature::Sleep => (labels::SCALE_MIN, "0"),
             Feature::Check => (labels::CHECK, "tcp:80"),
             Feature::Single => (labels::CHECK_SINGLE, "true"),
@@ -142,6 +145,7 @@ pub(super) struct Outcome {
     algorithm: u8,
     pub(super) has_affinity: bool,
     pub(super) wait_seconds: u8,
+    max_requests: MaxRequests,
     /// Whether a caller that no policy lists is rejected.
     pub(super) is_guarded: bool,
     pub(super) wakes: bool,
@@ -339,6 +343,7 @@ fn at_mesh_port(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -> Outco
         preferred: main.preferred.iter().cloned().collect(),
         has_affinity: main.has_affinity,
         is_guarded: main.access.is_some(),
+        max_requests: max_requests(&main.labels),
         ..proxied(&main.tasks[key], canaries)
     }
 }
@@ -348,7 +353,16 @@ fn at_route(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -> Outcome {
     let Some(main) = all.get("s") else {
         return Outcome { is_guarded: true, ..Outcome::default() };
     };
-    proxied(main, main.canaries.iter().map(|share| &all[&share.service]))
+    Outcome {
+        // The leader reads the same labels for its table of routes.
+        max_requests: max_requests(&table.services[0].options.requests),
+        ..proxied(main, main.canaries.iter().map(|share| &all[&share.service]))
+    }
+}
+
+fn max_requests(labels: &BTreeMap<String, String>) -> MaxRequests {
+    let labels = labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    RequestOptions::read(labels).expect("the labels are valid").max_requests
 }
 
 fn proxied<'a>(
@@ -361,6 +375,7 @@ fn proxied<'a>(
         algorithm: 0,
         has_affinity: main.has_affinity,
         wait_seconds: main.wait_seconds.unwrap_or(0),
+        max_requests: MaxRequests::default(),
         is_guarded: false,
         wakes: main.wakes,
         ends_connections: main.serving.is_empty() && main.is_changing && !main.is_withdrawn,

@@ -1,0 +1,234 @@
+//! Limits the requests that wait for one service's responses, while its clients give up.
+//!
+//! ```text
+//!            clients give up, and the replicas have a queue
+//! unlimited ───────────────────────────────────────────────▶ limited
+//!     ▲      no request has had to wait for a while,            │
+//!     └───── or the limit does not make responses faster ───────┘
+//! ```
+//!
+//! `signs` decides when a limit begins, `limit` how high it is and when it ends, and `shares` which
+//! caller gets a place. All workers share a [`Limiter`]. Without a limit, only requests that have
+//! taken long lock it.
+mod limit;
+mod shares;
+mod signs;
+
+use super::common::MIN_WAIT;
+use limit::Limit;
+use parking_lot::Mutex;
+use shares::Shares;
+use shoal_routes::MaxRequests;
+use signs::{Counts, Signs};
+use std::{
+    sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    task::{Poll, Waker},
+    time::Duration,
+};
+
+/// The longest wait for a place. It absorbs a burst, and is short beside any client's patience.
+pub(crate) const QUEUE_TIME: Duration = Duration::from_millis(100);
+/// A faster response is only counted. Its time is less than half of any patience that matters.
+const QUICK: Duration = Duration::from_millis(MIN_WAIT.as_millis() as u64 / 2);
+
+/// `handle_*` takes events, and [`Limiter::poll_turn`] tells a queued request when it may go on.
+pub(crate) struct Limiter {
+    rule: MaxRequests,
+    /// Admitted requests that have no response head yet.
+    pending: AtomicU32,
+    /// Responses that were faster than [`QUICK`]. It wraps around.
+    quick: AtomicU32,
+    is_limited: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    signs: Signs,
+    limit: Option<Limit>,
+    shares: Shares,
+}
+
+pub(crate) enum Decision {
+    Admit(Pass),
+    /// For at most [`QUEUE_TIME`].
+    Queue(Ticket),
+    Reject,
+}
+
+/// An admitted request. It must be given back to [`Limiter::handle_end`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pass {
+    client: u32,
+    admitted: Duration,
+    /// The requests at the service when it was admitted, including itself.
+    backlog: u32,
+    /// Whether it counts for its client's share, because there was a limit.
+    is_shared: bool,
+}
+
+/// A place in the queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Ticket(u64);
+
+/// Times count from when the task had the whole request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Ending {
+    /// A response head that is no error.
+    Answer(Duration),
+    /// The client has left, or the service's time limit has passed.
+    GiveUp(Duration),
+    /// An error, or an interrupted upload. It says nothing about the service's queue.
+    Other,
+}
+
+/// What [`Limiter::handle_end`] has changed, for the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Change {
+    Begun {
+        limit: u32,
+        patience: Duration,
+    },
+    Adjusted {
+        limit: u32,
+    },
+    /// No request has had to wait for a while.
+    Unneeded,
+    /// Responses stay slow however few requests there are.
+    Futile,
+}
+
+impl Limiter {
+    pub(crate) fn new(rule: MaxRequests) -> Limiter {
+        Limiter {
+            rule,
+            pending: AtomicU32::new(0),
+            quick: AtomicU32::new(0),
+            is_limited: AtomicBool::new(matches!(rule, MaxRequests::Fixed(_))),
+            state: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn is_limited(&self) -> bool {
+        self.is_limited.load(Relaxed)
+    }
+
+    pub(crate) fn handle_request(&self, client: u32, now: Duration) -> Decision {
+        if !self.is_limited() {
+            return Decision::Admit(self.pass(client, now));
+        }
+        let state = &mut *self.state.lock();
+        self.admit_queued(state, now);
+        if self.has_room(state, client, now) {
+            return Decision::Admit(self.shared_pass(state, client, now));
+        }
+        if let Some(limit) = &mut state.limit {
+            limit.handle_excess(now);
+        }
+        let places = self.places(state);
+        state.shares.enqueue(client, places).map_or(Decision::Reject, Decision::Queue)
+    }
+
+    /// `None`: the request has lost its place in the queue to a caller that has fewer.
+    pub(crate) fn poll_turn(&self, ticket: Ticket, waker: &Waker) -> Poll<Option<Pass>> {
+        self.state.lock().shares.poll_turn(ticket, waker)
+    }
+
+    /// The request waits no longer. Returns its pass if its turn had just come.
+    pub(crate) fn handle_left_queue(&self, ticket: Ticket) -> Option<Pass> {
+        self.state.lock().shares.remove(ticket)
+    }
+
+    pub(crate) fn handle_end(&self, pass: Pass, ending: Ending, now: Duration) -> Option<Change> {
+        self.pending.fetch_sub(1, Relaxed);
+        let ending = match ending {
+            Ending::GiveUp(waited) if waited < MIN_WAIT => Ending::Other,
+            _ => ending,
+        };
+        let is_slow = match ending {
+            Ending::Answer(took) if took < QUICK => {
+                self.quick.fetch_add(1, Relaxed);
+                false
+            }
+            Ending::Answer(_) | Ending::GiveUp(_) => true,
+            Ending::Other => false,
+        };
+        if !is_slow && !pass.is_shared && !self.is_limited() {
+            return None;
+        }
+        let state = &mut *self.state.lock();
+        if pass.is_shared {
+            state.shares.handle_end(pass.client);
+        }
+        let change = match &mut state.limit {
+            Some(limit) => limit.handle_end(pass, ending, now),
+            None if is_slow && self.rule == MaxRequests::Adaptive => {
+                self.watch(state, pass, ending, now)
+            }
+            None => None,
+        };
+        if let Some(Change::Unneeded | Change::Futile) = change {
+            state.limit = None;
+            self.is_limited.store(false, Relaxed);
+        }
+        if change == Some(Change::Futile) {
+            state.signs = Signs::default();
+        }
+        self.admit_queued(state, now);
+        change
+    }
+
+    /// Begins a limit if this ending completes the signs of overload.
+    fn watch(
+        &self,
+        state: &mut State,
+        pass: Pass,
+        ending: Ending,
+        now: Duration,
+    ) -> Option<Change> {
+        let counts =
+            Counts { pending: self.pending.load(Relaxed), quick: self.quick.load(Relaxed) };
+        let overload = state.signs.handle_end(pass, ending, counts, now)?;
+        let limit = state.limit.insert(Limit::new(&overload, now));
+        self.is_limited.store(true, Relaxed);
+        Some(Change::Begun { limit: limit.places(), patience: overload.patience })
+    }
+
+    fn places(&self, state: &State) -> u32 {
+        match self.rule {
+            MaxRequests::Fixed(places) => places.get(),
+            _ => state.limit.as_ref().map_or(u32::MAX, Limit::places),
+        }
+    }
+
+    fn has_room(&self, state: &State, client: u32, now: Duration) -> bool {
+        let pending = self.pending.load(Relaxed);
+        let abandoned = match &state.limit {
+            Some(limit) if limit.exempts(client, pending) => return true,
+            Some(limit) => limit.abandoned(now),
+            None => 0,
+        };
+        pending.saturating_add(abandoned) < state.shares.ceiling(client, self.places(state))
+    }
+
+    fn admit_queued(&self, state: &mut State, now: Duration) {
+        while let Some(client) = state.shares.next_in_queue()
+            && self.has_room(state, client, now)
+        {
+            let pass = self.shared_pass(state, client, now);
+            state.shares.handle_turn(pass);
+        }
+    }
+
+    fn pass(&self, client: u32, now: Duration) -> Pass {
+        let backlog = self.pending.fetch_add(1, Relaxed) + 1;
+        Pass { client, admitted: now, backlog, is_shared: false }
+    }
+
+    fn shared_pass(&self, state: &mut State, client: u32, now: Duration) -> Pass {
+        state.shares.handle_admitted(client);
+        let abandoned = state.limit.as_ref().map_or(0, |limit| limit.abandoned(now));
+        let pass = self.pass(client, now);
+        Pass { backlog: pass.backlog.saturating_add(abandoned), is_shared: true, ..pass }
+    }
+}

@@ -1,0 +1,82 @@
+//! Peaks that the replicas cannot serve.
+use super::*;
+
+/// The shares of failed requests.
+#[derive(Debug)]
+struct Peak {
+    during: f64,
+    after: f64,
+}
+
+/// 20 s at this multiple of the capacity, and then 20 s at 60 %.
+fn peak(shape: Shape, seed: u64, load: f64, wish: fn(&mut SmallRng) -> Wish) -> Peak {
+    let mut world = World::new(shape, seed);
+    world.offer(3.0, 0.5 * capacity(shape), wish);
+    let during = world.offer(20.0, load * capacity(shape), wish);
+    let after = world.offer(20.0, 0.6 * capacity(shape), wish);
+    world.run();
+    assert!(!world.is_limited(), "seed {seed}: the limit has outlasted the peak");
+    Peak { during: failed(&world, during), after: failed(&world, after) }
+}
+
+#[test]
+fn a_peak_fails_little_more_than_its_excess_and_nothing_afterwards() {
+    let one_client = |random: &mut SmallRng| Wish { client: 1, ..usual(random) };
+    let peaks = Vec::from_iter(seeds().map(|seed| peak(BENCHMARK, seed, 1.5, one_client)));
+    assert!(median("failed at 150 %", |seed| peaks[seed as usize].during) <= 0.4);
+    assert!(median("failed afterwards", |seed| peaks[seed as usize].after) <= 0.01);
+}
+
+#[test]
+fn without_a_limit_the_same_peak_outlasts_itself() {
+    let peak = peak(Shape { rule: MaxRequests::Off, ..BENCHMARK }, 0, 1.5, usual);
+    assert!(peak.during > 0.7 && peak.after > 0.5, "{peak:?}");
+}
+
+#[test]
+fn replicas_of_any_shape_keep_doing_useful_work_at_up_to_three_times_their_capacity() {
+    median("useful share of the capacity", |seed| {
+        let load = [1.5, 2.0, 3.0][seed as usize % 3];
+        let peak = peak(draw_shape(seed), seed, load, usual);
+        let useful = (1.0 - peak.during) * load;
+        assert!(useful > 0.5 && peak.after < 0.06, "seed {seed}: {peak:?}");
+        useful
+    });
+}
+
+#[test]
+fn a_modest_caller_is_served_beside_one_that_floods_the_service() {
+    let fixed = MaxRequests::Fixed(16.try_into().unwrap());
+    for rule in [MaxRequests::Adaptive, fixed] {
+        let share = median("failed for the modest caller", |seed| {
+            let mut world = World::new(Shape { rule, ..BENCHMARK }, seed);
+            let wish = |random: &mut SmallRng| Wish {
+                client: random.random_bool(0.1).into(),
+                ..usual(random)
+            };
+            world.offer(10.0, 2.0 * capacity(BENCHMARK), wish);
+            let settled = world.offer(10.0, 2.0 * capacity(BENCHMARK), wish);
+            world.run();
+            failed(&world, settled.filter(|index| world.requests[*index].wish.client == 1))
+        });
+        assert!(share < 0.05, "{rule:?}: {share}");
+    }
+}
+
+#[test]
+fn a_limit_that_does_not_make_responses_faster_ends() {
+    median("rejected in four minutes with a slow database", |seed| {
+        let mut world = World::new(BENCHMARK, seed);
+        let rate = 0.5 * capacity(BENCHMARK);
+        let slow =
+            |random: &mut SmallRng| Wish { idle: random.random_range(1.5..2.2), ..usual(random) };
+        world.offer(5.0, rate, usual);
+        let requests = world.offer(240.0, rate, slow);
+        world.run();
+        let rejected =
+            requests.clone().filter(|index| world.requests[*index].fate == Fate::Rejected);
+        let share = rejected.count() as f64 / requests.len() as f64;
+        assert!(share < 0.2, "seed {seed}: {share}");
+        share
+    });
+}
