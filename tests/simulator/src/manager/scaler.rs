@@ -20,7 +20,7 @@ impl World {
         core.follow(state, now);
         let period = Duration::from_micros(report.traffic.micros);
         for (id, counted) in &report.traffic.services {
-            let busy = Duration::from_micros(counted.busy_micros);
+            let busy = counted.demand();
             core.handle_requests(id, RequestLoad { period, busy, is_used: true }, now);
         }
         for (task, used) in &report.cpu {

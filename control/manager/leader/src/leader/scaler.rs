@@ -100,7 +100,7 @@ impl ScalerTask {
         core.follow(state, now);
         let period = Duration::from_micros(report.traffic.micros);
         for (id, counted) in &report.traffic.services {
-            let busy = Duration::from_micros(counted.busy_micros);
+            let busy = counted.demand();
             let is_used = counted.waiting > 0 || !busy.is_zero() || !counted.callers.is_empty();
             core.handle_requests(id, RequestLoad { period, busy, is_used }, now);
         }
