@@ -12,6 +12,7 @@
 //! | `traffic` | tasks that nodes avoid, services whose clients give up, replicas without work |
 //! | `checks` | readiness checks that no task or too many tasks pass, or that do not work |
 //! | `requests` | routes and services whose requests all fail |
+//! | `shedding` | services whose requests the proxies reject for overload |
 //! | `returns` | nothing: it removes from the reports what a node's absence has caused |
 //! | `oom_kills` | running containers whose processes are killed for lack of memory |
 //! | `overload` | nodes that lack CPU time or bandwidth |
@@ -57,6 +58,7 @@ mod schedules;
 mod scrapes;
 mod second_writers;
 mod services;
+mod shedding;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -74,6 +76,7 @@ pub use own_node::{
 };
 pub use requests::FailingRequests;
 pub use returns::Returns;
+pub use shedding::RejectedRequests;
 pub use versions::versions_in_use;
 
 use crate::volumes::{Volumes, other_stacks};

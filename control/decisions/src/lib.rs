@@ -73,9 +73,9 @@ pub use dependencies::{
 };
 pub use diagnosis::{
     DockerPresence, FailingRequests, HealthReports, HostFacts, LeaderClock, ManagerContact,
-    ManagerProbe, NODE_LEFT, OwnCopies, OwnMembership, OwnNode, OwnStandby, Returns, WslNetwork,
-    check_host, cluster_status, cluster_status_at, explain_service, node_status, quorum_lost,
-    versions_in_use, without_leader,
+    ManagerProbe, NODE_LEFT, OwnCopies, OwnMembership, OwnNode, OwnStandby, RejectedRequests,
+    Returns, WslNetwork, check_host, cluster_status, cluster_status_at, explain_service,
+    node_status, quorum_lost, versions_in_use, without_leader,
 };
 pub use drains::Drains;
 pub use fixed_addresses::{FixedAddressError, check_fixed_addresses};

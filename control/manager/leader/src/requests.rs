@@ -2,7 +2,7 @@
 use crate::{Control, Manager, api::forward::ManagerCall, clock, traffic::Reports};
 use parking_lot::Mutex;
 use shoal_common::boxed;
-use shoal_decisions::FailingRequests;
+use shoal_decisions::{FailingRequests, RejectedRequests};
 use shoal_model::{ControlError, Finding, NodeState, State, TaskState};
 use shoal_routes::{RequestHistory, RequestOverview, RouteTable};
 use shoal_store::Store;
@@ -17,6 +17,7 @@ pub(crate) struct Requests {
     began: Instant,
     history: Mutex<RequestHistory>,
     failing: Mutex<FailingRequests>,
+    rejected: Mutex<RejectedRequests>,
 }
 
 impl Requests {
@@ -27,12 +28,16 @@ impl Requests {
             began: Instant::now(),
             history: Mutex::default(),
             failing: Mutex::default(),
+            rejected: Mutex::default(),
         })
     }
 
-    /// The routes and services whose requests all fail.
+    /// The routes and services whose requests all fail, and the services that are overloaded.
     pub(crate) fn findings(&self, state: &State, routes: &RouteTable) -> Vec<Finding> {
-        self.failing.lock().findings(state, routes, self.store.time(state, clock::now()))
+        let now = self.store.time(state, clock::now());
+        let mut findings = self.failing.lock().findings(state, routes, now);
+        findings.extend(self.rejected.lock().findings(state, now));
+        findings
     }
 
     /// Counts reports until `stop` is cancelled.
@@ -43,6 +48,7 @@ impl Requests {
                 Ok(report) => {
                     let now = self.store.read(|state| self.store.time(state, clock::now()));
                     self.failing.lock().handle_report(&report.traffic, now);
+                    self.rejected.lock().handle_report(&report.traffic, now);
                     self.history.lock().handle_report(&report.traffic, self.began.elapsed());
                 }
                 Err(RecvError::Lagged(lost)) => tracing::debug!(lost, "reports were not counted"),

@@ -139,3 +139,24 @@ fn a_route_that_fails_is_named_although_its_service_answers_others() {
     let report = Traffic { routes, ..requests(5, 1, 0, 0) };
     assert_eq!(Site::new().send(&report, 3, 1_000), ["route shop", "route db"]);
 }
+
+#[test]
+fn a_service_is_overloaded_until_no_request_has_been_rejected_for_a_while() {
+    let mut world = Scene::healthy().world;
+    let mut rejected = RejectedRequests::default();
+    let mut report = requests(18, 6, 0, 0);
+    report.services.values_mut().for_each(|service| service.shed = 6);
+    rejected.handle_report(&report, world.now);
+    assert_eq!(rejected.findings(&world.state, world.now), [], "a burst");
+    rejected.handle_report(&report, world.now);
+    world.pass(5_000);
+    rejected.handle_report(&requests(100, 0, 0, 0), world.now);
+    let [found] = &rejected.findings(&world.state, world.now)[..] else {
+        panic!("not one finding")
+    };
+    assert_eq!((found.severity, found.fault), (Severity::Warning, Fault::ServiceOverloaded));
+    assert!(found.what.contains("rejected 12 of 36 requests"), "{found:?}");
+    assert_eq!(found.remedy, "add replicas: `shoal service scale web=5`");
+    world.pass(15_000);
+    assert_eq!(rejected.findings(&world.state, world.now), []);
+}
