@@ -292,7 +292,7 @@ pub struct BalancedTask {
     /// Bytes and packets, if it runs on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traffic: Option<BalancedTraffic>,
-    /// How it has responded over TCP, if this node has sent it a request.
+    /// How it has responded over TCP, if it has accepted a connection from this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub responses: Option<BalancedResponses>,
 }

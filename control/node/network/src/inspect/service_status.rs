@@ -7,9 +7,9 @@ use shoal_labels::{
 };
 use shoal_lb::{Counters, PortShares, Protocol, TcpSide, id, verdict_of};
 use shoal_model::{
-    BackendState, BalancedPort, BalancedService, BalancedTask, BalancedTraffic, BalancedVip,
-    Balancer, NetAddresses, NodeTable, ServiceOptions, TableService, TableTask, Timestamp,
-    Transport, address_before_port,
+    BackendState, BalancedPort, BalancedResponses, BalancedService, BalancedTask, BalancedTraffic,
+    BalancedVip, Balancer, NetAddresses, NodeTable, ServiceOptions, TableService, TableTask,
+    Timestamp, Transport, address_before_port,
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -196,7 +196,15 @@ fn backend(input: &StatusInput<'_>, task: &TableTask) -> BalancedTask {
             sent_bytes: traffic.tx_bytes,
             sent_packets: traffic.tx_packets,
         }),
-        responses: None,
+        responses: input.counters.responses.get(&hash).map(|stats| BalancedResponses {
+            first: stats.first.iter().sum(),
+            first_micros: stats.first_us,
+            later: stats.later.iter().sum(),
+            later_micros: stats.later_us,
+            reset: stats.reset,
+            closed: stats.closed,
+            abandoned: stats.abandoned,
+        }),
     }
 }
 

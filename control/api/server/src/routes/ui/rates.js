@@ -4,7 +4,7 @@ import { entry } from './lists.js';
 // The time that a rate covers, as for requests at the manager, and the time that a plot shows, ms.
 export const WINDOW = 10000;
 export const PLOTTED = 300000;
-// The fields of a task's `Responses`. A task has none until the node sends it a request over TCP.
+// The fields of a task's `Responses`. A task has none until it accepts a TCP connection from the node.
 const RESPONSES = ['First', 'FirstMicros', 'Later', 'LaterMicros', 'Reset', 'Closed', 'Abandoned'];
 const NO_RESPONSES = Object.fromEntries(RESPONSES.map((key) => [key, 0]));
 const COUNTERS = ['connections', 'errors', 'bytes', ...RESPONSES];
