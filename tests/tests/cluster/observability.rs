@@ -1,7 +1,7 @@
 //! Tools for observing the load balancer: flows, inspection, top.
 
 use crate::fixture::{Scene, cluster};
-use anyhow::ensure;
+use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use shoal_tests::{patiently, wait_for};
 use std::{net::TcpStream, thread, time::Instant};
@@ -83,6 +83,37 @@ fn inspect_and_top_show_what_a_node_gave_to_each_backend() {
     assert!(line.split_whitespace().any(|word| word == "2/2"), "{top}");
     let refused = node.shoal(&["lb", "inspect", "no-such"]).unwrap().message().unwrap();
     assert!(refused.contains("balances no service no-such"), "{refused}");
+}
+
+#[test]
+fn top_names_the_slow_task_and_the_broken_one_of_a_plain_tcp_service() {
+    // Each task echoes lines. The second waits for 0.3 s, and the third closes instead.
+    const SERVER: &str = r#"trap 'exit 0' TERM; nc -ll -p 5432 -e sh -c '
+        while read line; do case $SLOT in 2) usleep 300000;; 3) exit;; esac; echo $line; done' & wait"#;
+    const CLIENT: &str = "trap 'exit 0' TERM; while usleep 100000; do \
+        (echo one; usleep 500000; echo two; usleep 500000) | timeout 5 nc rows-db 5432 & done";
+    let cluster = cluster();
+    let mut scene = Scene::on(&cluster);
+    scene.network("rows-app", &[]);
+    let options = ["--network", "rows-app", "--env=SLOT={{.Task.Slot}}"];
+    scene.service("rows-db", 3, &options, &["sh", "-c", SERVER]);
+    scene.service("rows-client", 1, &options, &["sh", "-c", CLIENT]);
+    let wait_for_first_task = |order: &str, task: &str, holds: fn(&str, &str) -> bool| {
+        wait_for(&format!("{task} to be first by {order}"), patiently(), || {
+            let top = cluster.node(0).shoal(&["top", "--delay", "2", "--sort", order])?.ok()?;
+            let line = top.lines().skip_while(|line| !line.starts_with("rows-db ")).nth(1);
+            let line = line.with_context(|| format!("no task in\n{top}"))?;
+            let cells: Vec<_> = line.split_whitespace().collect();
+            let [.., broken, latency] = cells[..] else { bail!("no columns in\n{top}") };
+            ensure!(line.contains(task) && holds(broken, latency), "{top}");
+            Ok(())
+        })
+        .unwrap();
+    };
+    wait_for_first_task("latency", "rows-db.2.", |broken, latency| {
+        broken == "0" && latency.trim_end_matches("ms").parse().is_ok_and(|ms: f64| ms >= 300.0)
+    });
+    wait_for_first_task("errors", "rows-db.3.", |broken, latency| broken != "0" && latency == "-");
 }
 
 #[test]

@@ -249,6 +249,7 @@ fn the_views_show_the_healthy_shop(browser: &mut Browser) {
             "service/shop_db",
             "text('#mounts').includes('/data\tvolume\tshop_rows\twritable\tnode2')",
         ),
+        ("service/shop_db", "cell('backends', 'shop_db.1', 'Broken/s') === '0'"),
         ("schedules", "cell('schedules', 'shop_report', 'Next run').startsWith('in ')"),
         ("stacks", "cell('stacks', 'shop', 'Tasks') === '5/5'"),
         ("stack/shop", "line('shop_buyer', 'shop_web').textContent.includes('http')"),
