@@ -22,7 +22,8 @@ use crate::{
 
 /// Further hashes that are tried for a second choice other than the first.
 const SECOND_TRIES: u64 = 4;
-/// A task with fewer open connections is never left for its load.
+/// A task with fewer open connections is never left for its load. Otherwise it is left if it has
+/// over a quarter more than the second choice.
 const MIN_LOAD: i64 = 2;
 /// Flag above a key.
 const AVOIDED: u64 = 1 << 32;
@@ -127,7 +128,7 @@ fn first_or_second(port: &PublishedPort, hash: u64, purpose: Purpose) -> u64 {
     let turn = turn | u64::from(FULL_SHARE - 1) << 24 | 1 << 32;
     let is_better = second != own
         && shoal_is_port_task_avoided(second, turn) == 0
-        && 2 * load > 3 * shoal_port_task_load(second) as i64;
+        && 4 * load > 5 * shoal_port_task_load(second) as i64;
     if is_better { second } else { own }
 }
 

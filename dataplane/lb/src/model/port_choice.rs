@@ -89,7 +89,7 @@ impl<'a> Run<'a> {
         let is_rival = |key: &u32| load >= MIN_LOAD && !self.is_avoided(task(*key), by_load);
         let Some(second) = second.filter(is_rival) else { return own };
         let other_load = self.compared_load(task(second));
-        if 2 * load <= 3 * other_load {
+        if 4 * load <= 5 * other_load {
             return own;
         }
         let name = self.context.names.of_task(task(own));

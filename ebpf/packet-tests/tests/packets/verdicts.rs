@@ -40,7 +40,8 @@ fn datagram(f: Family, port: u16) -> Frame {
 
 /// The task that a client's packet reaches.
 fn task_of(node: &mut Node, frame: &Frame) -> u32 {
-    node.forward(Port::Outside, frame).1.inner().0
+    node.send(Port::Outside, frame);
+    node.watch_one().1.inner().0
 }
 
 /// A task's response to a client's packet, as it arrives from the other node.
@@ -57,7 +58,8 @@ fn share(node: &mut Node, ports: u16, load: u32, flow: impl Fn(u16) -> (Port, Fr
     for port in ports..ports + 200 {
         node.tables.change_stats(7, |stats| stats.others = load);
         let (from, frame) = flow(port);
-        node.forward(from, &frame);
+        node.send(from, &frame);
+        node.watch_one();
     }
     (node.tables.stats(6).expect("statistics").connections - before) as usize
 }
@@ -107,7 +109,7 @@ in_both_families! {
     fn a_published_port_leaves_its_hash_only_for_a_clearly_smaller_load(f) {
         let mut node = node(f);
         let port = port_with_both_choices(&mut node, f);
-        let cases = [([1, 0], 6), ([2, 0], 7), ([3, 2], 6), ([150, 100], 6), ([151, 100], 7)];
+        let cases = [([1, 0], 6), ([2, 0], 7), ([5, 4], 6), ([125, 100], 6), ([126, 100], 7)];
         for (sequence, (loads, expected)) in (100..).zip(cases) {
             node.tables.change_stats(6, |stats| stats.others = loads[0]);
             node.tables.change_stats(7, |stats| stats.others = loads[1]);
