@@ -19,6 +19,8 @@ const RECENT: usize = 6;
 const MAX_ROUNDS: usize = 64;
 /// Evidence counts if it is less likely than this to be chance, beside the peers' whole history.
 const CHANCE: f64 = 2e-6;
+/// The same for failures. Each further one costs a request, and no harmless traffic looks like them.
+const CHANCE_OF_FAILURES: f64 = 2e-5;
 /// The same beside peers that are well in the same window, so that a shared failure blames nobody.
 const CHANCE_IN_WINDOW: f64 = 3e-3;
 /// For a task on trial, much less evidence is enough.
@@ -107,6 +109,8 @@ struct Sums {
     windows: [Outcomes; WINDOWS.len()],
     /// Those of its requests that have had their time to be answered.
     due: [Due; WINDOWS.len()],
+    /// Its younger requests that are still open. They say nothing yet.
+    in_flight: u64,
     /// The shortest window with all of its rounds. A longer one would compare them with a time in
     /// which only the peers were observed.
     span: usize,
@@ -205,7 +209,7 @@ impl History {
         let mut totals = [[Ratio::default(); WINDOWS.len()]; SYMPTOMS.len()];
         let mut answered_clients = BTreeMap::new();
         for (sums, rounds) in all.iter_mut().zip(self.tasks.values()) {
-            sums.count_due(rounds, Outcomes::bound(limits.in_time), now);
+            sums.count_due(rounds, limits.in_time, now);
             if sums.is_peer {
                 *answered_clients.entry(sums.windows[WHOLE].answered.last).or_default() += 1;
             }
@@ -265,10 +269,17 @@ impl Sums {
         });
         let has_all = |window: &usize| rounds.front().is_none_or(|old| old.is_within(*window, now));
         let span = (0..WHOLE).find(has_all).unwrap_or(WHOLE);
-        Sums { windows, due: Default::default(), span, is_peer }
+        Sums { windows, due: Default::default(), in_flight: 0, span, is_peer }
     }
 
-    fn count_due(&mut self, rounds: &VecDeque<Round>, overdue: Duration, now: Duration) {
+    fn count_due(&mut self, rounds: &VecDeque<Round>, in_time: usize, now: Duration) {
+        let overdue = Outcomes::bound(in_time);
+        let mut young = Outcomes::default();
+        for round in rounds.iter().rev().take_while(|round| now < round.time + overdue) {
+            young.add(&round.outcomes);
+            let ended = young.answers_within(in_time).saturating_add(young.failed);
+            self.in_flight = self.in_flight.max(young.asked.saturating_sub(ended));
+        }
         let mut old = rounds.iter().rev().skip_while(|round| now < round.time + overdue).peekable();
         let mut due = Due::default();
         self.due = std::array::from_fn(|window| {
@@ -316,7 +327,8 @@ impl Sums {
         let own = &self.windows[window];
         let unanswered = |class: usize| {
             let ended = own.answers_within(class).saturating_add(own.failed);
-            Ratio::new(own.asked.saturating_sub(ended), own.asked)
+            let decided = own.asked.saturating_sub(self.in_flight);
+            Ratio::new(decided.saturating_sub(ended), decided)
         };
         let is_hasty = |median: Duration| median < limits.usual / 4;
         // Beside a task that has become slower, being fast is a merit.
@@ -394,7 +406,8 @@ impl Comparison<'_> {
         if is_on_trial && are_peers_well {
             return own.chance_beside(ever) < CHANCE_ON_TRIAL;
         }
-        own.chance_beside(ever) < CHANCE
+        let is_failure = symptom == Symptom::Failing && are_peers_well;
+        own.chance_beside(ever) < if is_failure { CHANCE_OF_FAILURES } else { CHANCE }
             && own.chance_beside(meanwhile) < if are_peers_well { CHANCE_IN_WINDOW } else { CHANCE }
     }
 
