@@ -33,6 +33,7 @@ const WORKLOAD: &str = r#"
     create mon-here --network mon-app --constraint node.hostname==node1
     create mon-probe --network mon-app --constraint node.hostname==node1 -l shoal.metrics=80
     create mon-api --network mon-app -l shoal.http.ports=80
+    shoal service create -d --name mon-pool --network mon-app shoal-web:1 nc -ll -p 5432 -e cat
     create mon-site -l shoal.http.host=mon.internal
     create mon-none -l shoal.http.host=none.internal --replicas 0
     shoal address create 192.0.2.100
@@ -165,7 +166,9 @@ fn every_query_of_dashboard_and_alerts_is_answered_by_a_cluster_with_traffic() {
     sh(node, &format!("REPOSITORY={}/repository; {WORKLOAD}", cluster.directory().display()));
     let probe = cluster.wait_for_tasks("mon-probe", 1, patiently()).unwrap().remove(0);
     cluster.exec(&probe, "echo 'orders_total 1' >/www/metrics").unwrap().ok().unwrap();
-    let ask = "for s in web here api; do timeout 5 wget -q -O /dev/null http://mon-$s/; done";
+    // The second line to `mon-pool` is a later request on an open connection.
+    let ask = "(echo one; usleep 300000; echo two; usleep 300000) | timeout 5 nc mon-pool 5432; \
+        for s in web here api; do timeout 5 wget -q -O /dev/null http://mon-$s/; done";
     let mut queries = Vec::new();
     wait_for("a series for every query", patiently() * 2, || {
         cluster.exec(&probe, ask)?.ok()?;
