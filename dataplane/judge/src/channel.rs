@@ -19,8 +19,10 @@ const RECENT: usize = 6;
 const MAX_ROUNDS: usize = 64;
 /// Evidence counts if it is less likely than this to be chance, beside the peers' whole history.
 const CHANCE: f64 = 2e-6;
-/// The same for failures. Each further one costs a request, and no harmless traffic looks like them.
-const CHANCE_OF_FAILURES: f64 = 2e-5;
+/// The same if no peer has had one such event. Several in a row are then rarer than the test can
+/// tell, and each further one costs a request.
+const CHANCE_IF_UNHEARD_OF: f64 = 5e-5;
+const MIN_HISTORY: u64 = 50;
 /// The same beside peers that are well in the same window, so that a shared failure blames nobody.
 const CHANCE_IN_WINDOW: f64 = 3e-3;
 /// For a task on trial, much less evidence is enough.
@@ -406,8 +408,8 @@ impl Comparison<'_> {
         if is_on_trial && are_peers_well {
             return own.chance_beside(ever) < CHANCE_ON_TRIAL;
         }
-        let is_failure = symptom == Symptom::Failing && are_peers_well;
-        own.chance_beside(ever) < if is_failure { CHANCE_OF_FAILURES } else { CHANCE }
+        let is_unheard_of = ever.bad == 0 && ever.all >= MIN_HISTORY && symptom != Symptom::Slow;
+        own.chance_beside(ever) < if is_unheard_of { CHANCE_IF_UNHEARD_OF } else { CHANCE }
             && own.chance_beside(meanwhile) < if are_peers_well { CHANCE_IN_WINDOW } else { CHANCE }
     }
 
