@@ -149,3 +149,6 @@ fn reason(symptom: Symptom) -> AvoidedFor {
         Symptom::Hasty => AvoidedFor::Other,
     }
 }
+
+#[cfg(test)]
+mod tests;
