@@ -79,7 +79,7 @@ impl TrafficLabel {
 }
 
 const ONE_TASK: Effect = Exempt("the caller has already chosen the task");
-const BY_HASH: Effect = Exempt("every node must choose the same task, so ports use a hash");
+const BY_HASH: Effect = Exempt("every node must find the same task, so ports use a hash");
 const BY_LOAD: Effect = Exempt("the proxy chooses by load and errors");
 const OWN_CHECK: Effect = Exempt("the second name leads only to tasks that pass the second check");
 const INTERNAL: Effect = Exempt("lists of clients are for callers outside the cluster");

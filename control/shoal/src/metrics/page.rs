@@ -59,7 +59,7 @@ const COLUMNS: &str = "| metric | type | meaning | what to do |\n|---|---|---|--
 const OLD_NAME: &str = "The same as ";
 
 /// What to do about a metric.
-const ADVICE: [(&str, &str); 23] = [
+const ADVICE: [(&str, &str); 27] = [
     (
         "shoal_http_certificate_end_seconds",
         "Near: `shoal http certificates` says why it is not renewed.",

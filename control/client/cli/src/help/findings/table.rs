@@ -346,7 +346,7 @@ entries! {
                 packets or is much slower than the others, so the load balancer avoids it.",
             fix: "Check `shoal service logs SERVICE` and the load on the task's node. Add a health \
                 check, so that Shoal replaces such tasks.",
-            guide: "network/service-mesh.md",
+            guide: "network/load-balancing.md#when-one-task-is-in-trouble",
         }
         ConnectionsFail {
             meaning: "All connections to one of a service's ports fail.",
@@ -366,14 +366,14 @@ entries! {
             fix: "Add replicas with `shoal service scale SERVICE=N`. If the service speaks HTTP, \
                 set `{HTTP_PORTS}`, so that the mesh rejects the excess and the rest is served in \
                 time.",
-            guide: "network/service-mesh.md",
+            guide: "network/load-balancing.md#when-the-whole-service-is-overloaded",
         }
         ReplicasIdle {
             meaning: "Some replicas get no work, because busy callers keep their connections to \
                 the others.",
             fix: "For HTTP or gRPC, set `{HTTP_PORTS}`, so that each request is balanced. \
                 Otherwise enlarge the callers' pools, or limit the lifetime of their connections.",
-            guide: "network/service-mesh.md",
+            guide: "network/load-balancing.md#choose-a-frontend",
         }
         RequestsUnbalanced {
             meaning: "A node's mesh proxy does not work. The node balances connections instead of \
