@@ -8,13 +8,15 @@
 //! ```
 //!
 //! `signs` decides when a limit begins, `limit` how high it is and when it ends, and `shares` which
-//! caller gets a place. All workers share a [`Limiter`]. Without a limit, only requests that have
-//! taken long lock it.
+//! caller gets a place. Before a limit, `growth` decides whether requests are deferred. All workers share
+//! a [`Limiter`]. While it neither limits nor defers, only requests that have taken long lock it.
+mod growth;
 mod limit;
 mod shares;
 mod signs;
 
 use super::common::MIN_WAIT;
+use growth::Growth;
 use limit::Limit;
 use parking_lot::Mutex;
 use shares::Shares;
@@ -39,18 +41,25 @@ pub(crate) struct Limiter {
     /// Responses that were faster than [`QUICK`]. It wraps around.
     quick: AtomicU32,
     is_limited: AtomicBool,
+    is_deferring: AtomicBool,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     signs: Signs,
+    growth: Growth,
     limit: Option<Limit>,
     shares: Shares,
 }
 
 pub(crate) enum Decision {
     Admit(Pass),
+    /// After the delay, the pass goes to [`Limiter::handle_deferred`].
+    Defer {
+        pass: Pass,
+        delay: Duration,
+    },
     /// For at most [`QUEUE_TIME`].
     Queue(Ticket),
     Reject,
@@ -61,6 +70,8 @@ pub(crate) enum Decision {
 pub(crate) struct Pass {
     client: u32,
     admitted: Duration,
+    /// How long it then stayed in the proxy. Its client has waited that much longer than the task knows.
+    deferred: Duration,
     /// The requests at the service when it was admitted, including itself.
     backlog: u32,
     /// Whether it counts for its client's share, because there was a limit.
@@ -105,6 +116,7 @@ impl Limiter {
             pending: AtomicU32::new(0),
             quick: AtomicU32::new(0),
             is_limited: AtomicBool::new(matches!(rule, MaxRequests::Fixed(_))),
+            is_deferring: AtomicBool::new(false),
             state: Mutex::default(),
         }
     }
@@ -114,9 +126,31 @@ impl Limiter {
     }
 
     pub(crate) fn handle_request(&self, client: u32, now: Duration) -> Decision {
-        if !self.is_limited() {
-            return Decision::Admit(self.pass(client, now));
+        if self.is_limited() {
+            return self.decide_within_limit(client, now);
         }
+        let pass = self.pass(client, now);
+        if !self.is_deferring.load(Relaxed) {
+            return Decision::Admit(pass);
+        }
+        let state = self.state.lock();
+        let Some(delay) = state.growth.delay(pass.backlog, now) else {
+            self.is_deferring.store(false, Relaxed);
+            return Decision::Admit(pass);
+        };
+        Decision::Defer { pass, delay }
+    }
+
+    /// A request's delay has passed. It is not deferred again, but a limit may have begun.
+    pub(crate) fn handle_deferred(&self, pass: Pass, now: Duration) -> Decision {
+        if !self.is_limited() {
+            return Decision::Admit(Pass { deferred: now.saturating_sub(pass.admitted), ..pass });
+        }
+        self.pending.fetch_sub(1, Relaxed);
+        self.decide_within_limit(pass.client, now)
+    }
+
+    fn decide_within_limit(&self, client: u32, now: Duration) -> Decision {
         let state = &mut *self.state.lock();
         self.admit_queued(state, now);
         if self.has_room(state, client, now) {
@@ -142,8 +176,13 @@ impl Limiter {
     pub(crate) fn handle_end(&self, pass: Pass, ending: Ending, now: Duration) -> Option<Change> {
         self.pending.fetch_sub(1, Relaxed);
         let ending = match ending {
-            Ending::GiveUp(waited) if waited < MIN_WAIT => Ending::Other,
-            _ => ending,
+            // It has met no queue, whether it was deferred or not.
+            Ending::Answer(took) if took < QUICK => ending,
+            Ending::Answer(took) => Ending::Answer(pass.deferred + took),
+            Ending::GiveUp(waited) if pass.deferred + waited >= MIN_WAIT => {
+                Ending::GiveUp(pass.deferred + waited)
+            }
+            Ending::GiveUp(_) | Ending::Other => Ending::Other,
         };
         let is_slow = match ending {
             Ending::Answer(took) if took < QUICK => {
@@ -188,7 +227,12 @@ impl Limiter {
     ) -> Option<Change> {
         let counts =
             Counts { pending: self.pending.load(Relaxed), quick: self.quick.load(Relaxed) };
+        if let Ending::Answer(took) = ending {
+            state.growth.handle_answer(pass, took, state.signs.usual_time(), counts, now);
+            self.is_deferring.store(state.growth.has_queue(now), Relaxed);
+        }
         let overload = state.signs.handle_end(pass, ending, counts, now)?;
+        state.growth = Growth::default();
         let limit = state.limit.insert(Limit::new(&overload, now));
         self.is_limited.store(true, Relaxed);
         Some(Change::Begun { limit: limit.places(), patience: overload.patience })
@@ -222,7 +266,7 @@ impl Limiter {
 
     fn pass(&self, client: u32, now: Duration) -> Pass {
         let backlog = self.pending.fetch_add(1, Relaxed) + 1;
-        Pass { client, admitted: now, backlog, is_shared: false }
+        Pass { client, admitted: now, deferred: Duration::ZERO, backlog, is_shared: false }
     }
 
     fn shared_pass(&self, state: &mut State, client: u32, now: Duration) -> Pass {

@@ -15,7 +15,7 @@ use http::{
     request::Parts,
 };
 use std::{future::poll_fn, rc::Rc, sync::Arc, time::Duration};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// Marks a rejection, so that no other proxy of Shoal retries it or blames the task that passes it on.
 const OVERLOADED: HeaderName = HeaderName::from_static("shoal-overloaded");
@@ -49,6 +49,13 @@ struct Queued<'a> {
     ticket: Ticket,
 }
 
+/// Gives its pass back if the client leaves during the delay.
+struct Deferred<'a> {
+    worker: &'static Worker,
+    entrance: &'a Entrance,
+    pass: Option<Pass>,
+}
+
 impl Place {
     /// `None`: the request is rejected.
     pub(super) async fn take(
@@ -57,10 +64,17 @@ impl Place {
         client: u32,
         now: Duration,
     ) -> Option<Place> {
-        let decision = entrance.limiter.handle_request(client, now);
-        let has_queued = matches!(decision, Decision::Queue(_));
+        let mut decision = entrance.limiter.handle_request(client, now);
+        let has_queued = !matches!(decision, Decision::Admit(_));
+        // A time limit runs from the sending, so deferring would hide the overload from it.
+        if let Decision::Defer { pass, delay } = decision
+            && entrance.service.options.timeout_ms.is_none()
+        {
+            let deferred = Deferred { worker, entrance: &entrance, pass: Some(pass) };
+            decision = Box::pin(deferred.wait(delay)).await?;
+        }
         let pass = match decision {
-            Decision::Admit(pass) => pass,
+            Decision::Admit(pass) | Decision::Defer { pass, .. } => pass,
             Decision::Queue(ticket) => {
                 Box::pin(Queued { worker, entrance: &entrance, ticket }.turn()).await?
             }
@@ -94,6 +108,26 @@ impl Entrance {
     fn end(&self, pass: Pass, ending: Ending, now: Duration) {
         if let Some(change) = self.limiter.handle_end(pass, ending, now) {
             tracing::debug!(service = self.service.name, reason = ?change, "the limit on requests has changed");
+        }
+    }
+}
+
+impl Deferred<'_> {
+    async fn wait(mut self, delay: Duration) -> Option<Decision> {
+        tracing::debug!(
+            service = self.entrance.service.name,
+            ?delay,
+            "deferring a request while the replicas' queue grows"
+        );
+        sleep(delay).await;
+        Some(self.entrance.limiter.handle_deferred(self.pass.take()?, self.worker.now()))
+    }
+}
+
+impl Drop for Deferred<'_> {
+    fn drop(&mut self) {
+        if let Some(pass) = self.pass {
+            self.entrance.end(pass, Ending::Other, self.worker.now());
         }
     }
 }

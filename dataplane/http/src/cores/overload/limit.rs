@@ -136,10 +136,11 @@ impl Limit {
         if self.batch.len() < (self.places() as usize / 4).clamp(MIN_BATCH, MAX_BATCH) {
             return None;
         }
-        self.adjust()
+        self.adjust(pass.admitted)
     }
 
-    fn adjust(&mut self) -> Option<Change> {
+    /// `admitted`: when the request that completes the batch was admitted.
+    fn adjust(&mut self, admitted: Duration) -> Option<Change> {
         let mut batch = std::mem::take(&mut self.batch);
         batch.sort_by(|one, other| one.time.total_cmp(&other.time));
         let time = batch[batch.len() * 3 / 4].time;
@@ -149,6 +150,9 @@ impl Limit {
         let before = self.places();
         self.places = if time > TOO_SLOW {
             fitting.min(self.places).max(MIN_PLACES.into())
+        } else if admitted < self.began + self.patience {
+            // The first requests may find a short queue only because other proxies admit none yet.
+            self.places
         } else {
             // The root favours small limits, so that the proxies' limits converge.
             let probing = backlog + backlog.sqrt() / 4.0;

@@ -86,6 +86,11 @@ pub(super) fn has_run_out(waited: Duration, patience: Duration) -> bool {
 }
 
 impl Signs {
+    /// The response time of the service when it was last well.
+    pub(super) fn usual_time(&self) -> Option<Duration> {
+        self.usual.time()
+    }
+
     pub(super) fn handle_end(
         &mut self,
         pass: Pass,

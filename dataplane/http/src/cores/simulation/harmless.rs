@@ -2,16 +2,26 @@
 use super::*;
 
 /// Usual requests first, so that the proxies know the service when it is fast, and then these.
+fn run(shape: Shape, seed: u64, seconds: f64, load: f64, wish: fn(&mut SmallRng) -> Wish) -> World {
+    let mut world = World::new(shape, seed);
+    world.offer(3.0, 0.5 * capacity(shape), usual);
+    world.offer(seconds, load * capacity(shape), wish);
+    world.run();
+    let rejected = world.requests.iter().filter(|request| request.fate == Fate::Rejected);
+    let victims = rejected.filter(|request| request.wish.client != HANGING_UP);
+    assert_eq!(victims.count(), 0, "seed {seed}");
+    world
+}
+
+fn deferred(world: &World) -> usize {
+    world.requests.iter().filter(|request| request.is_deferred).count()
+}
+
+/// No request is rejected or deferred.
 fn assert_harmless(seconds: f64, load: f64, wish: fn(&mut SmallRng) -> Wish) {
     for seed in seeds() {
-        let shape = draw_shape(seed);
-        let mut world = World::new(shape, seed);
-        world.offer(3.0, 0.5 * capacity(shape), usual);
-        world.offer(seconds, load * capacity(shape), wish);
-        world.run();
-        let rejected = world.requests.iter().filter(|request| request.fate == Fate::Rejected);
-        let victims = rejected.filter(|request| request.wish.client != HANGING_UP);
-        assert_eq!(victims.count(), 0, "seed {seed}");
+        let world = run(draw_shape(seed), seed, seconds, load, wish);
+        assert_eq!(deferred(&world), 0, "seed {seed}");
     }
 }
 
@@ -79,7 +89,39 @@ fn a_slow_database_that_most_clients_wait_for() {
 
 #[test]
 fn a_queue_that_all_clients_wait_for() {
-    assert_harmless(10.0, 1.3, |random| Wish { patience: 60.0, ..usual(random) });
+    let mean_time = |shape: Shape, seed: u64| {
+        let world = run(shape, seed, 10.0, 1.3, |random| Wish { patience: 60.0, ..usual(random) });
+        let times = world.requests.iter().map(|request| match request.fate {
+            Fate::Answered(seconds) => seconds,
+            _ => f64::INFINITY,
+        });
+        times.sum::<f64>() / world.requests.len() as f64
+    };
+    median("wait against a proxy that never defers", |seed| {
+        let shape = draw_shape(seed);
+        let plain = Shape { rule: MaxRequests::Off, ..shape };
+        let ratio = mean_time(shape, seed) / mean_time(plain, seed);
+        assert!(ratio < 1.05, "seed {seed}: {ratio}");
+        ratio
+    });
+}
+
+#[test]
+fn a_database_that_slows_down_gradually() {
+    let mistakes = seeds().filter(|&seed| {
+        let shape = draw_shape(seed);
+        let mut world = World::new(shape, seed);
+        world.offer(10.0, 0.6 * capacity(shape), usual);
+        for second in 0..20 {
+            let idle = 0.3 * f64::from(second);
+            let wish = |random: &mut SmallRng| Wish { idle, patience: 30.0, ..usual(random) };
+            world.offer(1.0, 0.6 * capacity(shape), wish);
+        }
+        world.run();
+        deferred(&world) > 0
+    });
+    // By chance, arrivals sometimes rise just as the database slows down.
+    assert!(mistakes.count() <= seeds().count() / 50);
 }
 
 #[test]

@@ -23,8 +23,8 @@ fn peak(shape: Shape, seed: u64, load: f64, wish: fn(&mut SmallRng) -> Wish) -> 
 fn a_peak_fails_little_more_than_its_excess_and_nothing_afterwards() {
     let one_client = |random: &mut SmallRng| Wish { client: 1, ..usual(random) };
     let peaks = Vec::from_iter(seeds().map(|seed| peak(BENCHMARK, seed, 1.5, one_client)));
-    assert!(median("failed at 150 %", |seed| peaks[seed as usize].during) <= 0.4);
-    assert!(median("failed afterwards", |seed| peaks[seed as usize].after) <= 0.01);
+    assert!(median("failed at 150 %", |seed| peaks[seed as usize].during) <= 0.375);
+    assert!(median("failed afterwards", |seed| peaks[seed as usize].after) <= 0.004);
 }
 
 #[test]

@@ -56,6 +56,7 @@ pub(super) struct Request {
     pub(super) wish: Wish,
     pub(super) began: Duration,
     pub(super) fate: Fate,
+    pub(super) is_deferred: bool,
     proxy: usize,
     thread: usize,
     replica: usize,
@@ -67,6 +68,8 @@ pub(super) struct Request {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Arrives,
+    DelayEnds,
+    LeavesDeferred,
     QueueTimeEnds,
     Uploaded,
     Worked,
@@ -176,6 +179,7 @@ impl World {
                 wish: wish(&mut self.random),
                 began,
                 fate: Fate::Open,
+                is_deferred: false,
                 proxy: self.random.random_range(0..self.shape.proxies),
                 thread: self.random.random_range(0..self.shape.threads),
                 replica: 0,
@@ -219,14 +223,16 @@ impl World {
         let proxy = &mut self.proxies[request.proxy];
         let Request { wish, replica, fate, .. } = *request;
         match event {
-            Event::Arrives => match proxy.limiter.handle_request(wish.client, self.now) {
-                Decision::Admit(pass) => self.send(index, pass),
-                Decision::Queue(ticket) => {
-                    proxy.queued.push(Queued { request: index, ticket });
-                    self.after(QUEUE_TIME.as_secs_f64(), index, Event::QueueTimeEnds);
-                }
-                Decision::Reject => request.fate = Fate::Rejected,
-            },
+            Event::Arrives => {
+                let decision = proxy.limiter.handle_request(wish.client, self.now);
+                self.obey(index, decision);
+            }
+            Event::DelayEnds => {
+                let pass = request.pass.take().expect("it has been deferred");
+                let decision = proxy.limiter.handle_deferred(pass, self.now);
+                self.obey(index, decision);
+            }
+            Event::LeavesDeferred => self.end(index, Ending::Other, Fate::Abandoned),
             Event::QueueTimeEnds => {
                 for queued in proxy.queued.extract_if(.., |queued| queued.request == index) {
                     assert!(proxy.limiter.handle_left_queue(queued.ticket).is_none());
@@ -246,6 +252,28 @@ impl World {
             Event::GivesUp if fate == Fate::Open => self.give_up(index),
             Event::Answered | Event::GivesUp => {}
             Event::LoadEnds => self.standing(index).borrow().common.handle_end(),
+        }
+    }
+
+    fn obey(&mut self, index: usize, decision: Decision) {
+        let request = &mut self.requests[index];
+        match decision {
+            Decision::Admit(pass) => self.send(index, pass),
+            Decision::Defer { pass, delay } => {
+                request.pass = Some(pass);
+                request.is_deferred = true;
+                let patience = request.wish.patience;
+                if delay.as_secs_f64() < patience {
+                    self.after(delay.as_secs_f64(), index, Event::DelayEnds);
+                } else {
+                    self.after(patience, index, Event::LeavesDeferred);
+                }
+            }
+            Decision::Queue(ticket) => {
+                self.proxies[request.proxy].queued.push(Queued { request: index, ticket });
+                self.after(QUEUE_TIME.as_secs_f64(), index, Event::QueueTimeEnds);
+            }
+            Decision::Reject => request.fate = Fate::Rejected,
         }
     }
 
