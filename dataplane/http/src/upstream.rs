@@ -346,12 +346,14 @@ fn after_failure(
     let is_unanswered =
         body.is_empty() && head.method.is_idempotent() && matches!(failure, Failure::Closed(_));
     let is_harmless = is_refused || (is_unanswered && is_reused);
+    let now = lease.attempt.worker.now();
+    let has_failed_before = lease.peer.server.standing.borrow().common.has_failed_recently(now);
     if matches!(failure, Failure::Superseded) {
         lease.attempt.handle_superseded();
     } else if is_harmless {
         lease.attempt.forget();
     } else {
-        lease.attempt.handle_head(lease.attempt.worker.now(), true);
+        lease.attempt.handle_head(now, true);
     }
     let (ending, refusal, status) = match failure {
         Failure::Timeout => (Ending::Timeout, Refusal::Timeout, StatusCode::GATEWAY_TIMEOUT),
@@ -361,8 +363,10 @@ fn after_failure(
         && if is_harmless || (is_unanswered && search.has_attempts()) {
             search.handle_unprocessed(&lease)
         } else {
+            let is_safe = is_unanswered && head.method.is_safe();
             search.handle_ending(&lease, &head.method, ending)
-                || (is_unanswered && head.method.is_safe() && search.handle_failed_trial(&lease))
+                || (is_safe && search.handle_failed_trial(&lease))
+                || (is_safe && has_failed_before && search.handle_repeated_failure(&lease))
         };
     tracing::debug!(
         address = lease.peer.target.to_string(),

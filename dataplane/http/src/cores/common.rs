@@ -9,6 +9,8 @@ use std::{
 pub(crate) const MIN_WAIT: Duration = Duration::from_millis(250);
 /// An abandoned request counts as load for at most this long, since the server may have cancelled it.
 const MAX_LINGER: Duration = Duration::from_secs(5);
+/// A failure is recent for this long. A failing server gets few requests, so they are seconds apart.
+const RECENT: Duration = Duration::from_secs(10);
 /// A symptom is stored as its index in this list.
 const SYMPTOMS: [Symptom; 5] =
     [Symptom::Silent, Symptom::Failing, Symptom::Lossy, Symptom::Slow, Symptom::Hasty];
@@ -21,6 +23,8 @@ pub(crate) struct Common {
     load: AtomicU32,
     /// The expiry in milliseconds, then one byte each for the symptom and the share. 0: no verdict.
     verdict: AtomicU64,
+    /// Until when its latest failure is recent, in milliseconds.
+    suspect_until: AtomicU64,
 }
 
 impl Common {
@@ -34,6 +38,14 @@ impl Common {
 
     pub(crate) fn handle_end(&self) {
         self.load.fetch_sub(1, Relaxed);
+    }
+
+    pub(crate) fn handle_failure(&self, now: Duration) {
+        self.suspect_until.store((now + RECENT).as_millis() as u64, Relaxed);
+    }
+
+    pub(crate) fn has_failed_recently(&self, now: Duration) -> bool {
+        now < Duration::from_millis(self.suspect_until.load(Relaxed))
     }
 
     pub(crate) fn handle_verdict(&self, verdict: Option<Verdict>, now: Duration) {
@@ -74,6 +86,15 @@ pub(crate) fn linger(waited: Duration) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_is_recent_only_for_a_while() {
+        let common = Common::default();
+        assert!(!common.has_failed_recently(Duration::ZERO));
+        common.handle_failure(Duration::ZERO);
+        assert!(common.has_failed_recently(RECENT / 2));
+        assert!(!common.has_failed_recently(RECENT));
+    }
 
     #[test]
     fn a_verdict_lasts_until_it_is_replaced_or_expires() {

@@ -110,6 +110,7 @@ impl Attempt {
         let took = now.saturating_sub(std::mem::replace(&mut self.time, now));
         self.stage = Stage::Answered(took);
         if is_error {
+            self.server.standing.borrow().common.handle_failure(now);
             self.inquiry.take().inspect(|inquiry| inquiry.handle_failure(now));
             self.handle_outcome(true);
         } else {

@@ -2,7 +2,10 @@
 use super::{Lease, Peer, Pool, Server};
 use crate::{
     caller::Bound,
-    cores::retries::{self, Ending},
+    cores::{
+        retries::{self, Ending},
+        standing::Standing,
+    },
     ledger::{Call, Usage},
     mesh::Link,
     meters::Refusal,
@@ -73,7 +76,7 @@ pub(crate) struct Search<'a> {
     tie: Tie,
     attempts: u32,
     resent: u32,
-    /// Whether it has been sent again after a failure at a task on trial.
+    /// Whether it has been sent again after a failure at a task that was on trial or had just failed.
     has_left_trial: bool,
     /// Further attempts by label.
     retried: u32,
@@ -249,11 +252,11 @@ impl<'a> Search<'a> {
             return false;
         }
         let now = self.worker.now();
-        standing.common.is_given_up(now) && self.has_dependable_server(now)
+        standing.common.is_given_up(now) && self.has_server(|other| other.is_dependable(now))
     }
 
     /// Looks at the pool of the next attempt, since tasks may have started while the request was pending.
-    fn has_dependable_server(&self, now: Duration) -> bool {
+    fn has_server(&self, is_wanted: impl Fn(&Standing) -> bool) -> bool {
         let present = match self.source {
             Source::Outside(_) if self.pool.generation == self.worker.generation() => {
                 Some(self.pool.clone())
@@ -263,24 +266,36 @@ impl<'a> Search<'a> {
         };
         let Some(pool) = present else { return false };
         pool.peers.iter().enumerate().any(|(index, peer)| {
-            self.is_usable(&pool, index) && peer.server.standing.borrow().is_dependable(now)
+            self.is_usable(&pool, index) && is_wanted(&peer.server.standing.borrow())
         })
     }
 
     /// Whether a safe request that has failed is sent again, because its task was on trial.
     pub(super) fn handle_failed_trial(&mut self, lease: &Lease) -> bool {
         let now = self.worker.now();
-        if self.has_left_trial
-            || !self.is_free()
-            || !lease.peer.server.standing.borrow().is_on_trial(now)
-            || !self.has_dependable_server(now)
-        {
+        lease.peer.server.standing.borrow().is_on_trial(now)
+            && self.resend_once(lease, "the task is on trial", |other| other.is_dependable(now))
+    }
+
+    /// Whether a safe request is sent again, after a task that had just failed has closed its connection.
+    /// If all tasks have failed, the cause is likely one that they share, or the request itself.
+    pub(super) fn handle_repeated_failure(&mut self, lease: &Lease) -> bool {
+        let now = self.worker.now();
+        let works =
+            |other: &Standing| other.is_dependable(now) && !other.common.has_failed_recently(now);
+        lease.peer.target.is_task() && self.resend_once(lease, "the task has failed again", works)
+    }
+
+    fn resend_once(
+        &mut self,
+        lease: &Lease,
+        reason: &str,
+        is_better: impl Fn(&Standing) -> bool,
+    ) -> bool {
+        if self.has_left_trial || !self.is_free() || !self.has_server(is_better) {
             return false;
         }
-        tracing::debug!(
-            task = lease.peer.target.name(),
-            "resending a request after a failed trial"
-        );
+        tracing::debug!(task = lease.peer.target.name(), reason, "resending a failed request");
         self.has_left_trial = true;
         self.owed_attempt = Some(Duration::ZERO);
         self.tried.push(lease.peer.clone());

@@ -140,6 +140,31 @@ async fn a_get_that_fails_at_a_task_on_trial_is_sent_to_another_task() {
 }
 
 #[tokio::test]
+async fn a_get_is_resent_from_the_second_connection_that_a_task_closes_and_still_counts() {
+    let (mut f, [good]) = Between::new().await;
+    let bad = Task::deaf();
+    let listener = bad.bind().await;
+    let counts = bad.counts.clone();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            head(&mut stream).await;
+            counts.requests.fetch_add(1, SeqCst);
+        }
+    });
+    f.serve("app", &[&bad, &good]).await;
+    let mut client = f.client(false).await;
+    let mut failures = 0;
+    let ask = async {
+        while bad.requests() < 3 {
+            failures += u32::from(client.ask("GET app/", &[]).await.status == 502);
+        }
+    };
+    timeout(PATIENCE, ask).await.unwrap();
+    assert_eq!(failures, 1);
+    collect(&f, &bad, &mut Outcomes::default(), |sum| sum.failed == 3).await;
+}
+
+#[tokio::test]
 async fn a_stopped_process_reports_nothing_and_catches_up_later() {
     let (f, [task]) = Between::new().await;
     let pid = f.pid().await;
