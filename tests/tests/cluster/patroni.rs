@@ -1,12 +1,12 @@
 //! The manual's stack of Debian's Patroni and etcd, under pgbench.
 
 use crate::{
-    examples::{copy, follow, stand_in},
-    fixture::own_swarm,
+    examples::{copy, follow, split, stand_in},
+    fixture::{own_swarm, sh_until},
 };
 use anyhow::{Context as _, ensure};
 use serde_json::json;
-use shoal_tests::{Cluster, Outcome, RunningTask, patiently, provided, wait_for};
+use shoal_tests::{Cluster, RunningTask, patiently, provided, wait_for};
 use std::path::Path;
 
 const PAGE: &str = include_str!("../../../docs/examples/postgres/README.md");
@@ -16,15 +16,16 @@ const LOAD: &str = "while sleep 0.2; do pgbench -h db -n -c2 -R20 -T600; done >/
         psql -h db -Atc 'select pg_is_in_recovery(), inet_server_addr()' >>/servers
     done";
 
-fn deploy(cluster: &Cluster, postgres: &Path, patroni: &Path) {
+fn deploy(cluster: &Cluster, sections: &'static str, postgres: &Path, patroni: &Path) {
     let mut server = stand_in("patroni-image", &[postgres, patroni]);
     server["environment"]["PGUSER"] = "postgres".into();
     let mut app = server.clone();
     app["entrypoint"] = json!(["sleep", "infinity"]);
+    app["stop_signal"] = "SIGKILL".into();
     app["deploy"]["placement"] = json!({"constraints": ["node.role==manager"]});
     app["environment"]["PGPASSWORD"] = "change-me".into();
     copy(cluster.node(0), "postgres", &json!({"etcd": server, "db": server, "app": app}));
-    follow(cluster.nodes(), PAGE, |command| {
+    follow(cluster.nodes(), sections, |command| {
         command.replace("--build", "-d").replace("$(openssl rand -hex 24)", "change-me")
     });
 }
@@ -62,29 +63,12 @@ impl Database<'_> {
         .unwrap()
     }
 
-    fn switch_over(&self, from: &RunningTask, to: &RunningTask) {
-        let [leader, candidate] =
-            [from, to].map(|task| self.cluster.exec(task, "hostname").unwrap().ok().unwrap());
-        let mut curl = self.app.command("curl").unwrap();
-        curl.args([
-            "-q",
-            "-sS",
-            "--fail-with-body",
-            "--noproxy",
-            "*",
-            "-u",
-            "admin:change-me",
-            "-d",
-        ]);
-        curl.arg(json!({"leader": leader, "candidate": candidate}).to_string());
-        curl.arg(format!("http://{}:8008/switchover", address(from)));
-        // Patroni rejects a candidate that lags.
-        wait_for("the switchover", patiently(), || {
-            let answer = Outcome::of(&mut curl)?;
-            ensure!(self.query("db", "select inet_server_addr()")? == address(to), "{answer:?}");
-            Ok(())
-        })
-        .unwrap();
+    /// Follows the page's section, with a chosen candidate.
+    fn switch_over(&self, section: &'static str, to: &RunningTask) {
+        let candidate = self.cluster.exec(to, "hostname").unwrap().ok().unwrap();
+        follow(self.cluster.nodes(), section, |command| {
+            command.replace("--force", &format!("--force --candidate {candidate}"))
+        });
     }
 
     /// Checks that new connections have reached only these primaries, one after the other. Patroni
@@ -125,8 +109,12 @@ fn address(task: &RunningTask) -> String {
 fn clients_of_one_name_write_again_after_a_switchover_and_a_dead_host() {
     let Some(postgres) = provided("SHOAL_POSTGRES", "PostgreSQL") else { return };
     let Some(patroni) = provided("SHOAL_PATRONI", "Patroni") else { return };
-    let cluster = &own_swarm(3);
-    deploy(cluster, &postgres, &patroni);
+    let (deployment, rest) = split(PAGE, "Switch over");
+    let (switchover, rest) = split(rest, "Lose the primary's host");
+    let (failover, clean_up) = split(rest, "Clean up");
+    let mut hosts = own_swarm(3);
+    let cluster = &hosts;
+    deploy(cluster, deployment, &postgres, &patroni);
     let app = cluster.wait_for_tasks("pg_app", 1, patiently()).unwrap().remove(0);
     let members = cluster.wait_for_tasks("pg_db", 3, patiently()).unwrap();
     let database = Database { cluster, app, members };
@@ -137,15 +125,24 @@ fn clients_of_one_name_write_again_after_a_switchover_and_a_dead_host() {
 
     let first = database.working_primary(2);
     let second = database.members.iter().find(|task| *task != first && task.node != 0).unwrap();
-    database.switch_over(first, second);
+    database.switch_over(switchover, second);
     assert_eq!(database.working_primary(2), second);
     assert_eq!(cluster.running_tasks("pg_db").unwrap(), database.members);
 
     cluster.cut(second.node).unwrap();
     cluster.node(second.node).power_off().unwrap();
+    follow(cluster.nodes(), failover, str::to_owned);
     let third = database.working_primary(1);
     database.assert_reached([first, second, third]);
     for survivor in database.members.iter().filter(|task| *task != second) {
         cluster.exec(survivor, "true").unwrap().ok().expect("its container still runs");
     }
+
+    let dead = second.node;
+    drop(database);
+    hosts.reboot(&[dead]).unwrap();
+    let replicas =
+        "shoal service exec pg_db patronictl list | grep -cE 'Replica +. (running|streaming)'";
+    sh_until(hosts.node(0), replicas, "2");
+    follow(hosts.nodes(), clean_up, str::to_owned);
 }

@@ -2,7 +2,7 @@
 
 use super::{directory, programs};
 use crate::{
-    examples::{copy, follow, stand_in, wait_for_site},
+    examples::{copy, follow, split, stand_in, wait_for_site},
     fixture::{sh, sh_fails, sh_until},
     status::advised,
 };
@@ -17,7 +17,8 @@ fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
     PAGE.split("```").filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
 }
 
-fn deploy_example(sites: &Sites, programs: &Path) {
+/// Follows the example until its stack runs, and returns the rest of the page.
+fn deploy_example(sites: &Sites, programs: &Path) -> &'static str {
     let mut services = json!({
         "prometheus": stand_in("prometheus-image", &[programs]),
         "grafana": stand_in("grafana", &[]),
@@ -26,8 +27,10 @@ fn deploy_example(sites: &Sites, programs: &Path) {
     for name in ["prometheus", "grafana"] {
         services[name]["deploy"]["placement"] = json!({ "constraints": ["node.role==manager"] });
     }
+    services["grafana"]["stop_signal"] = "SIGKILL".into();
     copy(sites.node(0), "monitoring", &services);
-    follow(sites.nodes(), EXAMPLE, |command| {
+    let (deployment, rest) = split(EXAMPLE, "Stop a node's daemon");
+    follow(sites.nodes(), deployment, |command| {
         command
             .replace("/etc/shoal", "../ca")
             .replace("/usr/share/shoal/monitoring", directory().to_str().unwrap())
@@ -35,6 +38,7 @@ fn deploy_example(sites: &Sites, programs: &Path) {
     });
     wait_for_site(sites.node(0), "grafana.internal", r#""uid": "shoal-nodes""#);
     wait_for_site(sites.node(0), "grafana.internal/cgi-bin/api/v1/rules", "ShoalNotDiscovered");
+    rest
 }
 
 /// Queries Prometheus through Grafana's data source.
@@ -65,7 +69,7 @@ fn the_manuals_job_scrapes_nodes_and_tasks_behind_nat_and_bad_endpoints_fail_alo
     for script in blocks("sh") {
         sh(manager, script);
     }
-    deploy_example(&sites, &programs);
+    let rest_of_example = deploy_example(&sites, &programs);
     let invalid = "shoal service update -d --label-add shoal.metrics=db:80 shop_web";
     sh_fails(manager, invalid, "\"db:80\" is not a port");
     sh_fails(sites.node(1), "shoal metrics config", "not a swarm manager");
@@ -85,6 +89,7 @@ fn the_manuals_job_scrapes_nodes_and_tasks_behind_nat_and_bad_endpoints_fail_alo
 
     sites.node(1).stop_daemon().unwrap();
     wait_for_series(manager, "up{instance='node2'} == 0 and on () up{instance='node1'} == 1");
+    follow(sites.nodes(), rest_of_example, str::to_owned);
 }
 
 fn bad_endpoints_are_reported(manager: &Node) {
