@@ -372,6 +372,8 @@ impl Comparison<'_> {
             let first = match symptom {
                 Symptom::Silent | Symptom::Slow if self.is_crowded => return false,
                 Symptom::Hasty if self.limits.usual < MIN_USUAL_FOR_HASTE => return false,
+                // Without a handshake, a slow task cannot be told from a distant one.
+                Symptom::Slow if self.source == Source::Datagrams => return false,
                 // Any task has a queue now and then, and its load already counts against it.
                 Symptom::Slow => RECENT,
                 _ => 0,

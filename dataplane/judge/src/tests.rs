@@ -147,6 +147,17 @@ fn trouble_that_all_tasks_share_gets_none_avoided() {
 }
 
 #[test]
+fn a_distant_task_is_not_avoided_for_the_round_trip_of_its_datagrams() {
+    for seed in 0..SEEDS {
+        let mut world =
+            World::new(Scene { source: Source::Datagrams, ..scene(seed, 3, 0.5) }, seed);
+        let round_trip = |replica: usize| if replica == 0 { 0.2 } else { 0.001 };
+        let tally = world.run(30.0, |replica, _| Fate::Wait(round_trip(replica)));
+        assert_eq!(tally.avoided, BTreeMap::new(), "seed {seed}");
+    }
+}
+
+#[test]
 fn one_request_a_minute_is_never_evidence() {
     for seed in 0..SEEDS {
         let scene = Scene { rate: 1.0 / 60.0, ..scene(seed, 2, 0.0) };
