@@ -6,16 +6,16 @@ const RST: u32 = TCP_RST as u32;
 
 /// A segment with its time in milliseconds after the handshake, and its flags.
 #[derive(Clone, Copy)]
-enum From {
+enum Sent {
     Client(u64, u32),
     /// The client's last segment once more.
     ClientAgain(u64),
     Task(u64, u32),
 }
-use From::*;
+use Sent::*;
 
 /// What is counted for a connection with these segments.
-fn observed(speaks_first: bool, segments: &[From]) -> Vec<Observed> {
+fn observed(speaks_first: bool, segments: &[Sent]) -> Vec<Observed> {
     let mut exchange = Exchange { flow: 1, stage: stage::OPENING, ..Exchange::default() };
     let mut all = vec![exchange.handle_accepted(speaks_first, 0)];
     let mut sequence = 0;

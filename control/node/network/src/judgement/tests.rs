@@ -25,7 +25,7 @@ fn table() -> Arc<NodeTable> {
         options: Default::default(),
         tasks: TASKS.map(task).into(),
     };
-    Arc::new(NodeTable { services: [service].into_iter().collect(), ..NodeTable::default() })
+    Arc::new(NodeTable { services: vec![service].into(), ..NodeTable::default() })
 }
 
 /// The totals after so many requests to each task. The first task answers none.
