@@ -7,13 +7,15 @@
 //!     └───── or the limit does not make responses faster ───────┘
 //! ```
 //!
-//! `signs` decides when a limit begins, `limit` how high it is and when it ends, and `shares` which
-//! caller gets a place. Before a limit, `growth` decides whether requests are deferred. All workers share
-//! a [`Limiter`]. While it neither limits nor defers, only requests that have taken long lock it.
+//! `signs` and `silence` decide when a limit begins, `limit` how high it is and when it ends, and `shares`
+//! which caller gets a place. Before a limit, `growth` decides whether requests are deferred. All workers
+//! share a [`Limiter`]. While it neither limits nor defers, only requests that have taken long and a
+//! sample of the others lock it.
 mod growth;
 mod limit;
 mod shares;
 mod signs;
+mod silence;
 
 use super::common::MIN_WAIT;
 use growth::Growth;
@@ -22,6 +24,7 @@ use parking_lot::Mutex;
 use shares::Shares;
 use shoal_routes::MaxRequests;
 use signs::{Counts, Signs};
+use silence::{SAMPLED, Silence};
 use std::{
     sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     task::{Poll, Waker},
@@ -40,6 +43,8 @@ pub(crate) struct Limiter {
     pending: AtomicU32,
     /// Responses that were faster than [`QUICK`]. It wraps around.
     quick: AtomicU32,
+    /// All responses. It wraps around.
+    answers: AtomicU32,
     is_limited: AtomicBool,
     is_deferring: AtomicBool,
     state: Mutex<State>,
@@ -48,6 +53,7 @@ pub(crate) struct Limiter {
 #[derive(Default)]
 struct State {
     signs: Signs,
+    silence: Silence,
     growth: Growth,
     limit: Option<Limit>,
     shares: Shares,
@@ -115,6 +121,7 @@ impl Limiter {
             rule,
             pending: AtomicU32::new(0),
             quick: AtomicU32::new(0),
+            answers: AtomicU32::new(0),
             is_limited: AtomicBool::new(matches!(rule, MaxRequests::Fixed(_))),
             is_deferring: AtomicBool::new(false),
             state: Mutex::default(),
@@ -184,6 +191,11 @@ impl Limiter {
             }
             Ending::GiveUp(_) | Ending::Other => Ending::Other,
         };
+        if let Ending::Answer(took) = ending
+            && self.answers.fetch_add(1, Relaxed).is_multiple_of(SAMPLED)
+        {
+            self.state.lock().silence.handle_sample(took, now);
+        }
         let is_slow = match ending {
             Ending::Answer(took) if took < QUICK => {
                 self.quick.fetch_add(1, Relaxed);
@@ -212,6 +224,7 @@ impl Limiter {
         }
         if change == Some(Change::Futile) {
             state.signs = Signs::default();
+            state.silence = Silence::default();
         }
         self.admit_queued(state, now);
         change
@@ -231,7 +244,10 @@ impl Limiter {
             state.growth.handle_answer(pass, took, state.signs.usual_time(), counts, now);
             self.is_deferring.store(state.growth.has_queue(now), Relaxed);
         }
-        let overload = state.signs.handle_end(pass, ending, counts, now)?;
+        let overload = state.signs.handle_end(pass, ending, counts, now).or_else(|| {
+            let Ending::GiveUp(waited) = ending else { return None };
+            state.silence.handle_give_up(pass, waited, self.answers.load(Relaxed), now)
+        })?;
         state.growth = Growth::default();
         let limit = state.limit.insert(Limit::new(&overload, now));
         self.is_limited.store(true, Relaxed);

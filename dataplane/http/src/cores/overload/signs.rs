@@ -13,7 +13,7 @@ use super::{Ending, Pass};
 use std::{collections::VecDeque, time::Duration};
 
 /// Responses, and clients that gave up, which are remembered. More would delay the decision.
-const REMEMBERED: usize = 32;
+pub(super) const REMEMBERED: usize = 32;
 /// With fewer responses, chance could make nearly all of them slow.
 const MIN_ANSWERS: usize = 16;
 /// Fewer clients that give up are no pattern.
@@ -25,15 +25,15 @@ const ARRIVALS_PER_GIVE_UP: usize = 10;
 /// The signs must last for this fraction of the patience.
 const CONFIRMATION: u32 = 5;
 /// "Nearly all" and "hardly any" allow one exception in this many.
-const EXCEPTIONS: usize = 8;
+pub(super) const EXCEPTIONS: usize = 8;
 /// Most clients have left if this many give up for each response.
 const MOST: usize = 3;
 /// Clients wait at least this many times as long as the service took when it was well.
-const SLOWDOWN: u32 = 3;
+pub(super) const SLOWDOWN: u32 = 3;
 /// The usual response time is the lowest mean of this many responses in a row.
 const BATCH: u32 = 8;
 /// It is remembered for one to two of these periods, after which slowness is the new normal.
-const MEMORY: Duration = Duration::from_secs(300);
+pub(super) const MEMORY: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(super) struct Signs {
@@ -61,10 +61,10 @@ struct Answer {
     quick: u32,
 }
 
-struct GiveUp {
-    at: Duration,
-    waited: Duration,
-    client: u32,
+pub(super) struct GiveUp {
+    pub(super) at: Duration,
+    pub(super) waited: Duration,
+    pub(super) client: u32,
 }
 
 /// What is known when a limit begins.
@@ -78,6 +78,22 @@ pub(super) struct Overload {
     /// How often it has, and how often the others have.
     pub(super) own_give_ups: usize,
     pub(super) other_give_ups: usize,
+}
+
+impl Overload {
+    /// `None` if no client has given up.
+    pub(super) fn new(patience: Duration, rate: f64, give_ups: &[&GiveUp]) -> Option<Overload> {
+        let count = |client: u32| give_ups.iter().filter(|other| other.client == client).count();
+        let loudest =
+            give_ups.iter().map(|other| other.client).max_by_key(|client| count(*client))?;
+        Some(Overload {
+            patience,
+            rate,
+            loudest,
+            own_give_ups: count(loudest),
+            other_give_ups: give_ups.len() - count(loudest),
+        })
+    }
 }
 
 /// Whether a client that has waited so long has about this patience, or more.
@@ -155,16 +171,7 @@ impl Signs {
         // Little's law: a queue of this length took this long.
         let backlog: f64 = answers.iter().map(|answer| f64::from(answer.backlog)).sum();
         let took: Duration = answers.iter().map(|answer| answer.took).sum();
-        let count = |client: u32| give_ups.iter().filter(|other| other.client == client).count();
-        let loudest =
-            give_ups.iter().map(|other| other.client).max_by_key(|client| count(*client))?;
-        Some(Overload {
-            patience,
-            rate: backlog / took.as_secs_f64(),
-            loudest,
-            own_give_ups: count(loudest),
-            other_give_ups: give_ups.len() - count(loudest),
-        })
+        Overload::new(patience, backlog / took.as_secs_f64(), &give_ups)
     }
 
     fn have_most_left(&self) -> bool {
@@ -174,7 +181,7 @@ impl Signs {
     }
 }
 
-fn remember<T>(recent: &mut VecDeque<T>, event: T) {
+pub(super) fn remember<T>(recent: &mut VecDeque<T>, event: T) {
     if recent.len() == REMEMBERED {
         recent.pop_front();
     }

@@ -47,6 +47,11 @@ fn long_polls_that_the_client_ends() {
 }
 
 #[test]
+fn a_quiet_time_in_which_all_long_polls_expire() {
+    assert_harmless(90.0, 0.1, |random| Wish { idle: 600.0, patience: 30.0, ..usual(random) });
+}
+
+#[test]
 fn event_streams_and_websockets() {
     assert_harmless(20.0, 0.5, |random| Wish {
         stream: exponential(random, 600.0),

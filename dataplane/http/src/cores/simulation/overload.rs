@@ -1,5 +1,6 @@
 //! Peaks that the replicas cannot serve.
 use super::*;
+use std::time::Duration;
 
 /// The shares of failed requests.
 #[derive(Debug)]
@@ -42,6 +43,40 @@ fn replicas_of_any_shape_keep_doing_useful_work_at_up_to_three_times_their_capac
         assert!(useful > 0.5 && peak.after < 0.06, "seed {seed}: {peak:?}");
         useful
     });
+}
+
+/// One proxy and a capacity of 60 requests a second, so that few responses come within a patience.
+const SMALL: Shape = Shape { proxies: 1, replicas: 3, ..BENCHMARK };
+
+#[test]
+fn a_small_service_recovers_from_a_sharp_peak() {
+    let heavy = |random: &mut SmallRng| Wish { work: around(random, 0.5), ..usual(random) };
+    let capacity = capacity(SMALL) * WORK / 0.5;
+    for seed in seeds() {
+        let mut world = World::new(SMALL, seed);
+        world.offer(15.0, 0.5 * capacity, heavy);
+        world.offer(20.0, 4.0 * capacity, heavy);
+        let after = world.offer(20.0, 0.5 * capacity, heavy);
+        world.run();
+        let share = failed(&world, after);
+        assert!(share < 0.1, "seed {seed}: {share}");
+    }
+}
+
+#[test]
+fn a_service_recovers_soon_after_all_its_replicas_have_stalled() {
+    for seed in seeds() {
+        let shape = Shape { cancels: false, ..draw_shape(seed) };
+        let rate = 0.7 * capacity(shape);
+        let mut world = World::new(shape, seed);
+        world.offer(10.0, rate, usual);
+        world.stall = Duration::from_secs(10)..Duration::from_secs(30);
+        world.offer(25.0, rate, usual);
+        let after = world.offer(15.0, rate, usual);
+        world.run();
+        let share = failed(&world, after);
+        assert!(share < 0.1, "seed {seed}: {share}");
+    }
 }
 
 #[test]

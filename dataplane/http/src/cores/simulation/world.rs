@@ -111,6 +111,8 @@ pub(super) struct Replica {
 pub(super) struct World {
     pub(super) replicas: Vec<Replica>,
     pub(super) requests: Vec<Request>,
+    /// Work that begins in this time waits for its end.
+    pub(super) stall: std::ops::Range<Duration>,
     shape: Shape,
     proxies: Vec<Proxy>,
     random: SmallRng,
@@ -145,6 +147,7 @@ impl World {
         World {
             replicas: (0..shape.replicas).map(replica).collect(),
             requests: Vec::new(),
+            stall: Duration::ZERO..Duration::ZERO,
             proxies: (0..shape.proxies).map(|_| Proxy::new(&shape, &mut random)).collect(),
             shape,
             random,
@@ -309,7 +312,9 @@ impl World {
             let Request { wish, fate, .. } = self.requests[index];
             if fate == Fate::Open || !self.shape.cancels {
                 self.replicas[replica].idle_workers -= 1;
-                self.after(wish.work * self.replicas[replica].slowness, index, Event::Worked);
+                let start = if self.stall.contains(&self.now) { self.stall.end } else { self.now };
+                let work = wish.work * self.replicas[replica].slowness;
+                self.after((start - self.now).as_secs_f64() + work, index, Event::Worked);
             }
         }
     }
