@@ -377,7 +377,10 @@ impl<'a> Builder<'a> {
         .collect();
         for service in services.iter().filter(|service| reached.contains(service.id)) {
             let options = crate::RequestOptions::read(service.labels.iter().copied()).ok();
-            let options = options.filter(|own| own.retries > 0 || own.timeout_ms.is_some());
+            // The ports concern only the mesh.
+            let options = options.filter(|own| {
+                *own != crate::RequestOptions { ports: own.ports.clone(), ..Default::default() }
+            });
             self.table.options.extend(options.map(|own| (service.id.to_owned(), own)));
             let Some(network) = service.network(self.settings) else { continue };
             self.table.networks.insert(service.id.to_owned(), network.id.to_owned());

@@ -106,3 +106,13 @@ fn a_wrong_label_is_refused_by_its_name_and_closes_the_route() {
     );
     assert_eq!(check("shoal.http.drain", "1m30s"), Ok(()));
 }
+
+#[test]
+fn each_label_for_requests_reaches_a_route_without_the_others() {
+    let options =
+        |label: &str| table(&format!("[shop]\nshoal.http.host=shop.test\n{label}")).options;
+    for label in ["max-requests=8", "max-requests=off", "timeout=1s", "retries=1"] {
+        assert_eq!(options(&format!("shoal.http.{label}")).len(), 1, "{label}");
+    }
+    assert_eq!(options("shoal.http.ports=80").len(), 0);
+}
