@@ -1,5 +1,5 @@
 //! Notices that clients give up on all tasks of a service that used to respond promptly.
-use crate::Outcomes;
+use crate::{Outcomes, ROUND};
 use std::time::Duration;
 
 /// Fewer requests in the last seconds show nothing.
@@ -8,6 +8,9 @@ const MIN_REQUESTS: u64 = 10;
 const MIN_TIME: Duration = Duration::from_secs(2);
 /// The overload has ended if it has not shown for this time.
 const LINGER: Duration = Duration::from_secs(10);
+/// A service that answers many requests promptly for this long while many clients leave is one whose
+/// clients do that routinely.
+const ROUTINE: Duration = Duration::from_secs(10);
 
 /// The state of one channel.
 #[derive(Debug, Default)]
@@ -15,6 +18,8 @@ pub(crate) struct Overload {
     /// The recent requests when most were last answered promptly. A service that never was prompt,
     /// such as one for long polls, is never overloaded.
     prompt_requests: Option<u64>,
+    /// How long clients have since left although many requests were answered promptly.
+    routine: Duration,
     period: Option<Period>,
 }
 
@@ -31,8 +36,14 @@ impl Overload {
         tasks.iter().for_each(|task| all.add(task));
         let prompt = all.answers_within(Outcomes::class_of(4 * usual)) as f64;
         let asked = all.asked as f64;
-        if all.asked >= MIN_REQUESTS && prompt >= asked / 2.0 {
+        if all.asked >= MIN_REQUESTS && prompt >= asked / 2.0 && all.abandoned <= all.asked / 8 {
             self.prompt_requests = Some(all.asked);
+            self.routine = Duration::ZERO;
+        } else if prompt > asked / 4.0 && all.abandoned > all.asked / 4 {
+            self.routine += ROUND;
+        }
+        if self.routine >= ROUTINE {
+            self.prompt_requests = None;
         }
         let deserted = tasks.iter().filter(|task| task.abandoned > 0).count();
         let is_overloaded = all.abandoned >= MIN_REQUESTS.max(all.asked / 4)

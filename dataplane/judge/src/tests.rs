@@ -158,6 +158,16 @@ fn a_distant_task_is_not_avoided_for_the_round_trip_of_its_datagrams() {
 }
 
 #[test]
+fn a_few_long_polls_of_which_clients_end_half_are_no_overload() {
+    for seed in 0..SEEDS {
+        let scene = Scene { replicas: 3, rate: 4.0, patience: 9.0, ..scene(seed, 3, 0.0) };
+        let tally = World::new(scene, seed)
+            .run(300.0, |_, random| Fate::Wait(-15.0 * (1.0 - random.unit()).ln()));
+        assert!(tally.troubles.is_empty(), "seed {seed}: {tally:?}");
+    }
+}
+
+#[test]
 fn one_request_a_minute_is_never_evidence() {
     for seed in 0..SEEDS {
         let scene = Scene { rate: 1.0 / 60.0, ..scene(seed, 2, 0.0) };
