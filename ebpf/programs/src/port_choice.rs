@@ -32,12 +32,12 @@ const AVOIDED: u64 = 1 << 32;
 #[repr(u64)]
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    Connection,
-    Datagram,
+    Connection = 0,
+    Datagram = 1,
     /// A segment of an unknown connection.
-    Stray,
+    Stray = 2,
     /// The same, after the first choice has reset it.
-    StrayAgain,
+    StrayAgain = 3,
 }
 
 /// Chooses the task for a client's flow to a published port. Returns it with its key in
@@ -73,7 +73,7 @@ pub(crate) fn task(
 /// them.
 #[inline(always)]
 fn choose(port: &PublishedPort, hash: u64, purpose: Purpose) -> u64 {
-    match first_or_second(port, hash, purpose) {
+    match shoal_port_choice(port, hash, purpose as u64) {
         key if key & AVOIDED == 0 => key,
         key => further(port, hash, purpose, key & !AVOIDED),
     }
@@ -90,7 +90,7 @@ fn turn(port: &PublishedPort, hash: u64, purpose: Purpose) -> u64 {
 }
 
 /// Returns the first or the second choice, or the first with [`AVOIDED`] if both are avoided.
-#[inline(never)]
+#[inline(always)]
 fn first_or_second(port: &PublishedPort, hash: u64, purpose: Purpose) -> u64 {
     let own = selected(port, hash, hash);
     if purpose == Purpose::Stray {
@@ -153,6 +153,21 @@ fn selected(port: &PublishedPort, hash: u64, scored: u64) -> u64 {
 }
 
 // The following functions are global, so that the verifier checks each of them once.
+
+/// [`first_or_second`] for a [`Purpose`]'s number. The verifier assumes that `port` may be null.
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_port_choice(port: *const PublishedPort, hash: u64, purpose: u64) -> u64 {
+    // SAFETY: the caller passes a reference.
+    let Some(port) = (unsafe { port.as_ref() }) else { return 0 };
+    let purpose = match purpose {
+        0 => Purpose::Connection,
+        1 => Purpose::Datagram,
+        2 => Purpose::Stray,
+        _ => Purpose::StrayAgain,
+    };
+    first_or_second(port, hash, purpose)
+}
 
 /// Returns the key of the candidate with the highest score, or 0.
 #[unsafe(no_mangle)]
