@@ -79,6 +79,10 @@ pub struct CountedTask {
     pub stats: BackendStats,
 }
 
+/// Of two equally loaded tasks, the one with fewer connections in total wins only if it is at most this
+/// far behind. A new or recovered task would otherwise win until it had caught up.
+pub const MAX_CATCH_UP: i64 = 32;
+
 /// What this node's load balancer sent to a backend, and the backend's load. Shared by all CPUs,
 /// changed atomically.
 #[repr(C)]

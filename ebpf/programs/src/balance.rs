@@ -6,8 +6,8 @@
 //! map [`CHOOSE_CALL`].
 use aya_ebpf::{macros::map, maps::PerCpuArray};
 use shoal_maps::{
-    Address, BACKEND_GROUP, Backend, BackendGroup, BackendKey, BackendStats, FULL_SHARE, Vip,
-    backend_seal, flow_hash,
+    Address, BACKEND_GROUP, Backend, BackendGroup, BackendKey, BackendStats, FULL_SHARE,
+    MAX_CATCH_UP, Vip, backend_seal, flow_hash,
 };
 
 use crate::{
@@ -25,6 +25,8 @@ const EJECTED: i64 = 1 << 40;
 /// Added to the load of an ejected backend that is not a candidate, so that it is chosen last.
 const LAST: i64 = 1 << 41;
 const WORST: i64 = 1 << 42;
+/// The bits below the open connections in a comparison of loads. [`WORST`] leaves room for them.
+const LEAD_BITS: u32 = 20;
 
 /// The connection that a backend is chosen for.
 #[repr(C)]
@@ -147,8 +149,9 @@ impl Load {
     /// would check all the code behind each of them again.
     #[inline(always)]
     fn is_less_than(self, other: Load) -> bool {
-        let sign = |of: i64| of >> 63 | (of.wrapping_neg() as u64 >> 63) as i64;
-        2 * sign(self.open - other.open) + sign(self.total - other.total) < 0
+        // Zero exactly if this one is behind, by at most `MAX_CATCH_UP`.
+        let lead = (self.total - other.total + MAX_CATCH_UP) as u64 / MAX_CATCH_UP as u64;
+        ((self.open - other.open) << LEAD_BITS) + (lead & ((1 << LEAD_BITS) - 1)) as i64 <= 0
     }
 }
 

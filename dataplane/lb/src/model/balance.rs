@@ -78,13 +78,22 @@ impl<'a> Run<'a> {
         let rank = |backend: &Backend, turn| {
             (self.health(backend, wanted.excluded, turn), self.load(backend.task))
         };
-        let (best, other) = if rank(b, turn) < rank(a, turn) { (b, a) } else { (a, b) };
+        let is_better = |one: (Health, (i64, u64)), rival: (Health, (i64, u64))| {
+            let (health, (open, total)) = one;
+            let (rival_health, (rival_open, rival_total)) = rival;
+            let is_near = total.abs_diff(rival_total) <= shoal_maps::MAX_CATCH_UP.unsigned_abs();
+            (health, open, if is_near { total } else { rival_total })
+                < (rival_health, rival_open, rival_total)
+        };
+        let (best, other) = if is_better(rank(b, turn), rank(a, turn)) { (b, a) } else { (a, b) };
         let health = self.health(best, wanted.excluded, turn);
         let more =
             (0..EXTRA_CANDIDATES).filter_map(|step| self.backend(vip, (next + step) % count));
         let healthier = match health {
             Health::Healthy => None,
-            _ => more.filter(|b| rank(b, further).0 < health).min_by_key(|b| rank(b, further)),
+            _ => more.filter(|b| rank(b, further).0 < health).reduce(|best, b| {
+                if is_better(rank(b, further), rank(best, further)) { b } else { best }
+            }),
         };
         let chosen = healthier.unwrap_or(best);
         if chosen.task == wanted.excluded {

@@ -158,10 +158,33 @@ fn the_least_loaded_backend_replaces_two_ejected_candidates() {
     let arrival =
         Arrival { program: Program::FromContainer, ifindex: 7, bytes, vlan: None, socket: None };
     let trace = handle(&contents, &mut memory, context, arrival);
+    assert_eq!(trace.steps[2], "task web.1 is avoided: its port is ejected");
     assert_eq!(
-        trace.steps[2],
+        trace.steps[4],
         "task web.4 at 10.0.1.8 chosen of 4: the first candidates are ejected"
     );
+}
+
+#[test]
+fn a_task_catches_up_a_few_connections_but_not_the_time_in_which_it_was_away() {
+    for (lead, expected) in [(32, "w2"), (33, "w1")] {
+        let (contents, names) = node_with(&[("w1", 5), ("w2", 6)]);
+        let mut memory = Memory::default();
+        memory.stats.insert(id("w1"), BackendStats { connections: lead, ..Default::default() });
+        memory.stats.insert(id("w2"), BackendStats::default());
+        let before = memory.stats[&id(expected)].connections;
+        let context = RunContext { now: 0, random: &mut |_| 0, route: &|_, _| None, names: &names };
+        let bytes = Probe::TcpSyn(at("10.0.1.4:4000"), at("10.0.1.2:80")).ethernet().unwrap();
+        let arrival = Arrival {
+            program: Program::FromContainer,
+            ifindex: 7,
+            bytes,
+            vlan: None,
+            socket: None,
+        };
+        handle(&contents, &mut memory, context, arrival);
+        assert_eq!(memory.stats[&id(expected)].connections, before + 1, "{lead}");
+    }
 }
 
 #[test]
