@@ -1,5 +1,6 @@
 //! Allocation of addresses, and their release after a task's end.
 mod fixed;
+mod freed;
 
 pub(crate) use fixed::FixedVips;
 
@@ -7,11 +8,13 @@ use crate::{
     StrayAddresses,
     ipam::{FIRST_HOST, HostNumbers, host_number},
 };
+use freed::FreedHosts;
 use shoal_model::{
-    AddressHolders, Change, FixedAddresses, NetAddresses, Network, Object, State, Timestamp,
+    AddressHolders, AddressOwner, Change, FixedAddresses, NetAddresses, Network, Object, State,
+    Timestamp,
 };
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     time::Duration,
 };
@@ -56,15 +59,27 @@ pub fn next_release(state: &State) -> Option<Timestamp> {
 /// Maximum number of tasks released in one call; the others follow in the next.
 const MAX_RELEASED: usize = 2_000;
 
+/// Why a network gives no address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Shortage {
+    /// All addresses are in use, or there is no such network.
+    Full,
+    /// Clients may still cache all free addresses. The first one is usable at this time.
+    Cached(Timestamp),
+}
+
 /// Free addresses of all networks during one call.
 pub(crate) struct Pools<'a> {
     state: &'a State,
     strays: &'a StrayAddresses,
     fixed: &'a FixedVips,
+    now: Timestamp,
     /// Fixed addresses that were allocated in this call.
     given: BTreeSet<IpAddr>,
     /// Only for networks from which an address was taken.
     pools: BTreeMap<&'a str, Pool<'a>>,
+    /// The earliest end of a [`Shortage::Cached`] in this call.
+    retry_at: Option<Timestamp>,
 }
 
 /// Addresses of a network by host number. 0 is the network, 1 the gateway, the last the broadcast
@@ -83,9 +98,11 @@ struct Pool<'a> {
     fixed: BTreeSet<u32>,
     /// Host numbers allocated in this call.
     taken: BTreeSet<u32>,
-    /// The host number that was allocated last. The search continues after it, so that a released
-    /// address stays unused as long as possible.
+    freed: FreedHosts<'a>,
+    /// The search for a host number that was never used continues after this one.
     cursor: u32,
+    /// The available host numbers in the order of their reuse. `None` while there are new ones.
+    reusable: Option<VecDeque<u32>>,
 }
 
 impl<'a> Pools<'a> {
@@ -93,17 +110,37 @@ impl<'a> Pools<'a> {
         state: &'a State,
         strays: &'a StrayAddresses,
         fixed: &'a FixedVips,
+        now: Timestamp,
     ) -> Pools<'a> {
-        Pools { state, strays, fixed, given: BTreeSet::new(), pools: BTreeMap::new() }
+        let given = BTreeSet::new();
+        Pools { state, strays, fixed, now, given, pools: BTreeMap::new(), retry_at: None }
     }
 
-    /// Allocates the next free address of a network. `None` if there is none, or no such network.
-    pub(crate) fn take(&mut self, network: &str, aliases: Vec<String>) -> Option<NetAddresses> {
+    /// Allocates an address of a network: the owner's former VIP, or else one that was never used, or
+    /// else a freed one.
+    pub(crate) fn take(
+        &mut self,
+        network: &str,
+        owner: &AddressOwner,
+        aliases: Vec<String>,
+    ) -> Result<NetAddresses, Shortage> {
         let strays = self.strays;
-        let (network, pool) = self.pool(network)?;
-        let host = pool.next(strays)?;
-        pool.cursor = host;
-        Some(pool.take(network, host, aliases))
+        let now = self.now;
+        let (network, pool) = self.pool(network).ok_or(Shortage::Full)?;
+        let host = match pool.former_vip(owner, strays, now).or_else(|| pool.next_new(strays)) {
+            Some(host) => Ok(host),
+            None => pool.next_reused(owner, strays, now),
+        };
+        let taken = host.map(|host| pool.take(network, host, aliases));
+        if let Err(Shortage::Cached(until)) = taken {
+            self.retry_at = Some(self.retry_at.map_or(until, |earlier| earlier.min(until)));
+        }
+        taken
+    }
+
+    /// When an allocation that has failed in this call can succeed without any other change.
+    pub(crate) fn retry_at(&self) -> Option<Timestamp> {
+        self.retry_at
     }
 
     /// Allocates this address of a network. `None` if it is taken, or not one for containers.
@@ -132,7 +169,7 @@ impl<'a> Pools<'a> {
 }
 
 impl<'a> Pool<'a> {
-    fn of(state: &'a State, network: &Network, vips: &FixedVips) -> Pool<'a> {
+    fn of(state: &'a State, network: &'a Network, vips: &FixedVips) -> Pool<'a> {
         let fixed =
             FixedAddresses::of(network.spec.labels.as_ref()).0.into_iter().chain(vips.all());
         let fixed = BTreeSet::from_iter(fixed.filter_map(|address| host_number(network, address)));
@@ -153,7 +190,9 @@ impl<'a> Pool<'a> {
             nodes,
             fixed,
             taken: held_on_removed_networks(state, network),
+            freed: FreedHosts::of(state, network),
             cursor: highest.unwrap_or(0).max(FIRST_HOST - 1),
+            reusable: None,
         }
     }
 
@@ -167,14 +206,76 @@ impl<'a> Pool<'a> {
         Ipv4Addr::from_bits(self.base.to_bits().wrapping_add(host))
     }
 
-    fn next(&self, strays: &StrayAddresses) -> Option<u32> {
-        let (first, last) = (*self.numbers.range.start(), *self.numbers.range.end());
+    fn former_vip(
+        &self,
+        owner: &AddressOwner,
+        strays: &StrayAddresses,
+        now: Timestamp,
+    ) -> Option<u32> {
+        let host = self.freed.former_vips(owner).into_iter().find(|host| {
+            self.is_available(*host)
+                && !strays.contains(self.address(*host))
+                && self.freed.barred_until(*host, owner, now).is_none()
+        })?;
+        tracing::debug!(?owner, address = %self.address(host), "returning a former VIP");
+        Some(host)
+    }
+
+    /// The next host number that has no known former owner.
+    fn next_new(&mut self, strays: &StrayAddresses) -> Option<u32> {
+        if self.reusable.is_some() {
+            return None;
+        }
+        let host = self.available().find(|host| {
+            self.freed.last_use(*host).is_none() && !strays.contains(self.address(*host))
+        })?;
+        self.cursor = host;
+        Some(host)
+    }
+
+    /// The first host number in the order of reuse that leads no client of another owner astray.
+    fn next_reused(
+        &mut self,
+        owner: &AddressOwner,
+        strays: &StrayAddresses,
+        now: Timestamp,
+    ) -> Result<u32, Shortage> {
+        let mut reusable = self.reusable.take().unwrap_or_else(|| self.reuse_order(strays));
+        while reusable.front().is_some_and(|host| self.taken.contains(host)) {
+            reusable.pop_front();
+        }
+        let reusable = self.reusable.insert(reusable);
+        let mut earliest: Option<Timestamp> = None;
+        for host in reusable.iter().copied().filter(|host| !self.taken.contains(host)) {
+            let Some(until) = self.freed.barred_until(host, owner, now) else {
+                tracing::debug!(?owner, subnet = %self.base, host, "reusing a freed address");
+                return Ok(host);
+            };
+            earliest = Some(earliest.map_or(until, |earliest| earliest.min(until)));
+        }
+        Err(earliest.map_or(Shortage::Full, Shortage::Cached))
+    }
+
+    /// Addresses that an unknown container may carry come last.
+    fn reuse_order(&self, strays: &StrayAddresses) -> VecDeque<u32> {
+        let mut hosts = Vec::from_iter(self.available());
+        hosts.sort_by_cached_key(|host| {
+            (strays.contains(self.address(*host)), self.freed.last_use(*host))
+        });
+        hosts.into()
+    }
+
+    /// Each available host number once, beginning after the cursor.
+    fn available(&self) -> impl Iterator<Item = u32> {
+        let first = *self.numbers.range.start();
+        let last = *self.numbers.range.end();
         let next = self.cursor.saturating_add(1).max(first);
-        // A search passes each used number once at most.
-        let is_free = |host: &u32| self.is_unused(*host) && !self.fixed.contains(host);
-        let mut unused = (next..=last).chain(first..=last).filter(is_free).peekable();
-        let any = *unused.peek()?;
-        unused.find(|host| !strays.contains(self.address(*host))).or(Some(any))
+        let wrapped = first..=last.min(next - 1);
+        (next..=last).chain(wrapped).filter(|host| self.is_available(*host))
+    }
+
+    fn is_available(&self, host: u32) -> bool {
+        self.numbers.range.contains(&host) && self.is_unused(host) && !self.fixed.contains(&host)
     }
 
     fn is_unused(&self, host: u32) -> bool {

@@ -2,16 +2,17 @@
 //! the addresses of ended tasks.
 use crate::{
     StrayAddresses,
-    addresses::{FixedVips, Pools, release},
+    addresses::{FixedVips, Pools, Shortage, release},
     filters::{knows_handover, takes_tasks},
     ports::{PortError, Ports},
     spec::network_of,
 };
 use shoal_labels::FrontendKind;
 use shoal_model::{
-    AttachmentRequest, Change, ContainerAttachment, EndpointState, NetAddresses, Network, Node,
-    NodeNetwork, NodeState, Object, ObjectKind, PortAddresses, Service, State, Task, TaskState,
-    Timestamp, attachments, docker, has_frontend, publishes_ports, uses_routing_mesh, uses_vip,
+    ADDRESS_CACHE_TIME, AddressOwner, AttachmentRequest, Change, ContainerAttachment,
+    EndpointState, NetAddresses, Network, Node, NodeNetwork, NodeState, Object, ObjectKind,
+    PortAddresses, Service, State, Task, TaskState, Timestamp, attachments, docker, has_frontend,
+    publishes_ports, uses_routing_mesh, uses_vip,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,6 +40,7 @@ pub struct Allocator {
     nodes: BTreeSet<String>,
     services: BTreeSet<String>,
     fixed: FixedVips,
+    retry_at: Option<Timestamp>,
 }
 
 impl Allocator {
@@ -57,7 +59,7 @@ impl Allocator {
         self.follow(state);
         let mut fixed = std::mem::take(&mut self.fixed);
         self.services.iter().for_each(|id| fixed.update(state, id));
-        let mut pools = Pools::of(state, strays, &fixed);
+        let mut pools = Pools::of(state, strays, &fixed, now);
         let mut changes: Vec<Change> = release(state, now).collect();
         changes.extend(self.nodes(state, &mut pools));
         let endpoints = self.endpoints(state, &fixed, &mut pools, &mut changes);
@@ -71,8 +73,14 @@ impl Allocator {
             let Some(endpoint) = endpoint else { continue };
             changes.extend(allocate_task(state, task, service, endpoint, &mut pools, now));
         }
+        self.retry_at = pools.retry_at();
         self.fixed = fixed;
         changes
+    }
+
+    /// When a freed address becomes usable for something that waited in the last call.
+    pub fn next_due(&self) -> Option<Timestamp> {
+        self.retry_at
     }
 
     fn follow(&mut self, state: &State) {
@@ -122,7 +130,9 @@ impl Allocator {
                 allocate_attachment(state, attachment, pools);
             }
             let address = match without(node) {
-                true => ingress.and_then(|ingress| pools.take(&ingress.id, Vec::new())),
+                true => ingress.and_then(|ingress| {
+                    pools.take(&ingress.id, &AddressOwner::Node, Vec::new()).ok()
+                }),
                 false => None,
             };
             match address {
@@ -180,22 +190,24 @@ fn is_new(attachment: &ContainerAttachment) -> bool {
 
 /// Allocates the addresses of a single container. It keeps those that it has and still requests.
 fn allocate_attachment(state: &State, attachment: &mut ContainerAttachment, pools: &mut Pools<'_>) {
+    let owner = AddressOwner::container(&attachment.name);
     let mut networks = Vec::with_capacity(attachment.requests.len());
     for request in &attachment.requests {
         let AttachmentRequest { network_id, v4, aliases } = request;
         let kept = attachment.networks.iter().find(|at| request.accepts(at));
         let at = match (kept, v4) {
-            (Some(at), _) => Some(NetAddresses { aliases: aliases.clone(), ..at.clone() }),
-            (None, Some(v4)) => pools.take_fixed(network_id, *v4, aliases.clone()),
-            (None, None) => pools.take(network_id, aliases.clone()),
+            (Some(at), _) => Ok(NetAddresses { aliases: aliases.clone(), ..at.clone() }),
+            (None, Some(v4)) => pools
+                .take_fixed(network_id, *v4, aliases.clone())
+                .ok_or_else(|| "Address already in use".to_owned()),
+            (None, None) => pools
+                .take(network_id, &owner, aliases.clone())
+                .map_err(|shortage| explain(state, network_id, shortage)),
         };
         match at {
-            Some(at) => networks.push(at),
-            None => {
-                attachment.err = match v4 {
-                    Some(_) => "Address already in use".to_owned(),
-                    None => exhausted(state, network_id),
-                };
+            Ok(at) => networks.push(at),
+            Err(reason) => {
+                attachment.err = reason;
                 return;
             }
         }
@@ -247,19 +259,20 @@ fn endpoint<'a>(
     }
     for (network, aliases) in wanted_networks(state, &service.spec, attachments(&service.spec)) {
         let kept = had.vips.iter().find(|v| v.network_id == network);
-        let vip = kept
-            .map(|v| NetAddresses { aliases: aliases.clone(), ..v.clone() })
-            .or_else(|| pools.take(&network, aliases));
+        let vip = match kept {
+            Some(kept) => Ok(NetAddresses { aliases, ..kept.clone() }),
+            None => pools.take(&network, &AddressOwner::vip(service), aliases),
+        };
         match vip {
-            Some(vip) => given.vips.push(pools.with_fixed(service, vip)),
-            None => {
-                let why = exhausted(state, &network);
+            Ok(vip) => given.vips.push(pools.with_fixed(service, vip)),
+            Err(shortage) => {
+                let why = explain(state, &network, shortage);
                 given.err = format!("no virtual address for service {}: {why}", service.name());
             }
         }
     }
     if has_frontend(&service.spec, FrontendKind::SecondName) {
-        add_second_vips(state, &had.second_vips, pools, &mut given);
+        add_second_vips(state, service, &had.second_vips, pools, &mut given);
     }
     given
 }
@@ -267,18 +280,20 @@ fn endpoint<'a>(
 /// Gives the second name a VIP on each network that has names.
 fn add_second_vips(
     state: &State,
+    service: &Service,
     had: &[NetAddresses],
     pools: &mut Pools<'_>,
     given: &mut EndpointState,
 ) {
     let ingress = state.ingress().map(|network| &network.id);
+    let owner = AddressOwner::second_vip(service);
     let networks = given.vips.iter().map(|vip| &vip.network_id);
     for network in networks.filter(|network| Some(*network) != ingress) {
         let kept = had.iter().find(|vip| vip.network_id == *network).cloned();
-        match kept.or_else(|| pools.take(network, Vec::new())) {
-            Some(vip) => given.second_vips.push(vip),
-            None => {
-                let why = exhausted(state, network);
+        match kept.map_or_else(|| pools.take(network, &owner, Vec::new()), Ok) {
+            Ok(vip) => given.second_vips.push(vip),
+            Err(shortage) => {
+                let why = explain(state, network, shortage);
                 given.err = format!("no virtual address for the second name: {why}");
             }
         }
@@ -306,11 +321,15 @@ fn allocate_task(
     let mut networks = Vec::new();
     let mut lacks_addresses = false;
     if err.is_empty() {
+        let owner = AddressOwner::task(task);
         for (network, aliases) in wanted {
-            match pools.take(&network, aliases) {
-                Some(address) => networks.push(address),
-                None if can_inherit_address(state, task, &network) => lacks_addresses = true,
-                None => err = exhausted(state, &network),
+            match pools.take(&network, &owner, aliases) {
+                Ok(address) => networks.push(address),
+                // If an address is about to be usable, the predecessor need not stop first.
+                Err(Shortage::Full) if can_inherit_address(state, task, &network) => {
+                    lacks_addresses = true;
+                }
+                Err(shortage) => err = explain(state, &network, shortage),
             }
         }
     }
@@ -356,15 +375,18 @@ fn complete_addresses(
     wanted: Vec<(String, Vec<String>)>,
     pools: &mut Pools<'_>,
 ) -> Option<Change> {
+    let owner = AddressOwner::task(task);
     let mut networks = task.networks.clone();
     for (position, (network, aliases)) in wanted.into_iter().enumerate() {
         if networks.iter().any(|held| held.network_id == network) {
             continue;
         }
-        let Some(address) = pools.take(&network, aliases) else {
-            return explain_missing_address(state, task, &network);
-        };
-        networks.insert(position, address);
+        match pools.take(&network, &owner, aliases) {
+            Ok(address) => networks.insert(position, address),
+            Err(shortage) => {
+                return explain_missing_address(state, task, explain(state, &network, shortage));
+            }
+        }
     }
     tracing::debug!(task = task.id, "allocated a successor's remaining addresses");
     let mut task = Task { networks, lacks_addresses: false, ..task.clone() };
@@ -375,8 +397,7 @@ fn complete_addresses(
 }
 
 /// Until the task has a node, its error belongs to the scheduler.
-fn explain_missing_address(state: &State, task: &Task, network: &str) -> Option<Change> {
-    let err = exhausted(state, network);
+fn explain_missing_address(state: &State, task: &Task, err: String) -> Option<Change> {
     if !task.is_assigned() || state.awaits_handover(task) || task.status.err == err {
         return None;
     }
@@ -422,6 +443,20 @@ pub(crate) fn lacks_address_of(state: &State, task: &Task, other: &Task) -> bool
         && !task.status.err.is_empty()
         && other.networks.iter().any(|held| task.status.err == exhausted(state, &held.network_id))
         && has_older_nodes(state)
+}
+
+/// The text has no countdown, because each change of it is a write to the store.
+fn explain(state: &State, network: &str, shortage: Shortage) -> String {
+    match (shortage, state.networks.get(network)) {
+        (Shortage::Cached(_), Some(network)) => format!(
+            "no available IPv4 addresses on network {} ({}) yet, because clients may still cache the \
+             freed ones: wait up to {} s, or use a network with a larger subnet",
+            network.name(),
+            network.subnet,
+            ADDRESS_CACHE_TIME.as_secs(),
+        ),
+        _ => exhausted(state, network),
+    }
 }
 
 fn exhausted(state: &State, network: &str) -> String {

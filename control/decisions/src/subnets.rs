@@ -1,7 +1,7 @@
 //! Subnets of networks. They do not overlap within a cluster.
 use crate::ipam::HostNumbers;
 use ipnetwork::{IpNetwork, Ipv4Network, Ipv6Network};
-use shoal_model::{State, docker, is_node_local, placeholder_subnet};
+use shoal_model::{Network, State, docker, is_node_local, placeholder_subnet};
 use std::{
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -57,7 +57,8 @@ pub enum SubnetError {
     NoCluster,
 }
 
-/// Subnets for a new network: as requested, else the lowest free ones of the cluster's pools.
+/// Subnets for a new network: as requested, else those that its name had before, else the lowest free
+/// ones of the cluster's pools.
 pub fn allocate_subnet(
     state: &State,
     spec: &docker::NetworkCreateRequest,
@@ -90,7 +91,7 @@ pub fn allocate_subnet(
                 if net.prefix() != PREFIX_V6 {
                     return Err(invalid("an overlay's IPv6 subnet from the pool is always a /64"));
                 }
-                v6 = Some(free_v6(state, cluster.ipv6_pool)?);
+                v6 = Some(free_v6(state, spec, cluster.ipv6_pool)?);
             }
             IpNetwork::V4(net) if v4.is_none() => v4 = Some(requested_v4(state, spec, text, net)?),
             IpNetwork::V6(net) if v6.is_none() => v6 = Some(requested_v6(state, text, net)?),
@@ -117,7 +118,7 @@ pub fn allocate_subnet(
         });
     }
     if wants_v6 && v6.is_none() {
-        v6 = Some(free_v6(state, cluster.ipv6_pool)?);
+        v6 = Some(free_v6(state, spec, cluster.ipv6_pool)?);
     }
     Ok((v4, v6))
 }
@@ -176,8 +177,11 @@ fn requested_v6(state: &State, text: &str, net: Ipv6Network) -> Result<Ipv6Netwo
     }
 }
 
-/// The lowest free subnet that no node's host uses, if there is one. Otherwise the largest networks
-/// of the hosts are disregarded first: a VPN may have a route to the whole pool, and use little of it.
+/// A free subnet that no node's host uses, if there is one. Otherwise the largest networks of the
+/// hosts are disregarded first: a VPN may have a route to the whole pool, and use little of it.
+///
+/// Services can only get their former VIPs in their former subnet. So that one comes first, and the
+/// former subnets of other networks come last.
 fn free_v4(
     state: &State,
     spec: &docker::NetworkCreateRequest,
@@ -189,12 +193,45 @@ fn free_v4(
     let taken: Vec<Ipv4Network> = of_networks.chain(of_tasks).collect();
     let of_hosts = host_networks(state);
     let prefixes: BTreeSet<u8> = of_hosts.iter().map(|network| network.prefix()).collect();
+    let former = former_v4(state, spec, pools, size);
+    let remembered = Vec::from_iter(state.freed.subnets().map(|subnets| subnets.v4));
     let avoiding = |shortest: u8| {
         let avoided = of_hosts.iter().filter(|network| network.prefix() >= shortest);
-        lowest_free(pools, size, avoided.chain(&taken))
+        if former.is_some_and(|former| avoided.clone().all(|other| !other.overlaps(former))) {
+            tracing::debug!(network = spec.name, subnet = ?former, "returning a former subnet");
+            return former;
+        }
+        let unusable = avoided.chain(&taken);
+        lowest_free(pools, size, unusable.clone().chain(&remembered))
+            .or_else(|| lowest_free(pools, size, unusable))
     };
     let free = prefixes.into_iter().chain([u8::MAX]).find_map(avoiding);
     free.ok_or_else(|| SubnetError::Exhausted { version: 4, size, pools: list(pools) })
+}
+
+/// The subnet that a network with this name had, if it fits the request and is still free.
+fn former_v4(
+    state: &State,
+    spec: &docker::NetworkCreateRequest,
+    pools: &[Ipv4Network],
+    size: u8,
+) -> Option<Ipv4Network> {
+    let former = state.freed.subnets_of(&spec.name)?.v4;
+    let fits = former.prefix() == size && pools.iter().any(|pool| former.is_subnet_of(*pool));
+    let is_taken = other_networks(state, spec).any(|other| other.subnet.overlaps(former))
+        || conflicting_addresses(state, spec).any(|address| former.contains(address));
+    (fits && !is_taken).then_some(former)
+}
+
+/// The networks that may have tasks, apart from removed ones with the requested name. The stopping
+/// tasks of those keep only their own addresses.
+fn other_networks<'a>(
+    state: &'a State,
+    spec: &docker::NetworkCreateRequest,
+) -> impl Iterator<Item = &'a Network> {
+    let removed = state.removed_networks.values();
+    let removed = removed.filter(|network| !network.name().eq_ignore_ascii_case(&spec.name));
+    state.networks.values().chain(removed)
 }
 
 /// The lowest subnet of the pools that overlaps none of these networks.
@@ -253,8 +290,28 @@ fn list(pools: &[Ipv4Network]) -> String {
     texts.join(", ")
 }
 
-fn free_v6(state: &State, pool: Ipv6Network) -> Result<Ipv6Network, SubnetError> {
+/// Prefers subnets in the same order as [`free_v4`].
+fn free_v6(
+    state: &State,
+    spec: &docker::NetworkCreateRequest,
+    pool: Ipv6Network,
+) -> Result<Ipv6Network, SubnetError> {
+    if let Some(former) = state.freed.subnets_of(&spec.name).and_then(|subnets| subnets.v6)
+        && former.prefix() == PREFIX_V6
+        && pool.contains(former.network())
+        && other_networks(state, spec).filter_map(|n| n.subnet6).all(|o| !overlap6(o, former))
+    {
+        return Ok(former);
+    }
     let used: Vec<Ipv6Network> = state.networks_of_tasks().filter_map(|n| n.subnet6).collect();
+    let remembered = state.freed.subnets().filter_map(|subnets| subnets.v6);
+    let avoided = Vec::from_iter(remembered.chain(used.iter().copied()));
+    lowest_free_v6(pool, &avoided).or_else(|| lowest_free_v6(pool, &used)).ok_or_else(|| {
+        SubnetError::Exhausted { version: 6, size: PREFIX_V6, pools: pool.to_string() }
+    })
+}
+
+fn lowest_free_v6(pool: Ipv6Network, used: &[Ipv6Network]) -> Option<Ipv6Network> {
     // With one more candidate than there are networks, one is free unless the pool is too small.
     let room = 1_u128.checked_shl(u32::from(PREFIX_V6.saturating_sub(pool.prefix()))).unwrap_or(0);
     (0..=used.len() as u128)
@@ -264,11 +321,6 @@ fn free_v6(state: &State, pool: Ipv6Network) -> Result<Ipv6Network, SubnetError>
             Ipv6Network::new(base, PREFIX_V6).ok()
         })
         .find(|net| !used.iter().any(|o| overlap6(*o, *net)))
-        .ok_or_else(|| SubnetError::Exhausted {
-            version: 6,
-            size: PREFIX_V6,
-            pools: pool.to_string(),
-        })
 }
 
 fn overlap6(a: Ipv6Network, b: Ipv6Network) -> bool {

@@ -35,6 +35,10 @@ bugs! {
     ReuseAddress,
     /// The address of an ended task is reused while nodes still have it in their tables.
     ReuseBeforeRelease,
+    /// A freed address counts as one that was never used.
+    ReuseCachedAddress,
+    /// A service that is created again gets another VIP.
+    ForgetFormerVip,
     /// Two services get one published port.
     SharePort,
     /// A service that publishes another port keeps the old one, too.

@@ -31,6 +31,7 @@ mod findings;
 mod firewall;
 mod fixed_addresses;
 pub mod floating;
+mod freed;
 mod frontends;
 mod generic;
 pub mod gojson;
@@ -114,6 +115,7 @@ pub use findings::{
 };
 pub use firewall::{FirewallBypass, FirewallHealth, FirewallProgram, PortRange};
 pub use fixed_addresses::{FixedAddresses, InvalidFixedAddresses};
+pub use freed::{ADDRESS_CACHE_TIME, AddressOwner, Freed, FreedAddress, FreedSubnets};
 pub use frontends::{AddedName, has_frontend};
 pub use generic::GenericResource;
 pub use guests::{GUEST_PREFIX, GUEST_SUFFIX, Guest, GuestRequest, is_guest};

@@ -18,6 +18,7 @@ use crate::{
     claims::Claims,
     dependency::{Dependency, DependencyKind},
     failures::Failures,
+    freed::Freed,
     index::{Index, frees_capacity},
     journal::Journal,
     objects::{Cluster, Meta, Network, Node, Service},
@@ -55,9 +56,12 @@ pub struct State {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub records: BTreeMap<String, Arc<Record>>,
     /// Removed networks with tasks that are still stopping, by id. Their names are free, and no
-    /// service can use them. The nodes of those tasks keep them, and no other network gets their
-    /// subnets.
+    /// service can use them. The nodes of those tasks keep them, and only a network with the same
+    /// name or an explicit request gets their subnets.
     pub removed_networks: BTreeMap<String, Network>,
+    /// Freed addresses and subnets, with their last owners.
+    #[serde(skip_serializing_if = "Freed::is_empty")]
+    pub freed: Freed,
     /// Recent failures of services by node.
     pub failures: Failures,
     /// Clients that are kept from all published ports.
@@ -122,11 +126,12 @@ impl State {
                 }
                 Change::Delete(kind, id) => {
                     self.journal.touch(index, kind, &id);
-                    self.delete(kind, &id, index);
+                    self.delete(kind, &id, index, now);
                 }
             }
         }
         self.forget_networks(index);
+        self.freed.forget_oldest(now);
         self.version = index;
         Ok(())
     }
@@ -170,16 +175,19 @@ impl State {
             Object::Cluster(o) => self.cluster = Some(*o),
             Object::Node(o) => {
                 self.claims.update_node(self.nodes.get(&o.id), Some(&o));
+                self.freed.update_node(self.nodes.get(&o.id), Some(&o), now);
                 self.nodes_version = VersionMark(index);
                 self.nodes.insert(o.id.clone(), *o);
             }
             Object::Network(o) => {
                 self.claims.update_network(self.networks.get(&o.id), Some(&o));
+                self.freed.add_network(&o);
                 self.networks.insert(o.id.clone(), *o);
             }
             Object::Service(mut o) => {
                 self.set_update_start(&mut o, now);
                 self.claims.update_service(self.services.get(&o.id), Some(&o));
+                self.freed.update_service(self.services.get(&o.id), Some(&o), now);
                 self.service_configs.update(self.services.get(&o.id), &o);
                 self.services.insert(o);
             }
@@ -225,11 +233,13 @@ impl State {
         let Some(present) = self.tasks.get_mut(&task.id) else {
             self.index.add(&task);
             self.claims.update_task(None, Some(&task));
+            self.freed.update_task(None, Some(&task), now);
             self.tasks.insert(task);
             return;
         };
         self.index.update(present, &task);
         self.claims.update_task(Some(present), Some(&task));
+        self.freed.update_task(Some(present), Some(&task), now);
         if frees_capacity(present, Some(&task)) {
             self.capacity_version = VersionMark(index);
         }
@@ -244,12 +254,13 @@ impl State {
         *present = task;
     }
 
-    fn delete(&mut self, kind: ObjectKind, id: &str, index: u64) {
+    fn delete(&mut self, kind: ObjectKind, id: &str, index: u64, now: Timestamp) {
         match kind {
             ObjectKind::Task => {
                 let Some(task) = self.tasks.remove(id) else { return };
                 self.index.remove(&task);
                 self.claims.update_task(Some(&task), None);
+                self.freed.update_task(Some(&task), None, now);
                 // The task's service cannot be looked up any more.
                 self.journal.touch(index, ObjectKind::Service, &task.service_id);
                 if !frees_capacity(&task, None) {
@@ -262,6 +273,7 @@ impl State {
             ObjectKind::Cluster => self.cluster = None,
             ObjectKind::Node => {
                 self.claims.update_node(self.nodes.get(id), None);
+                self.freed.update_node(self.nodes.get(id), None, now);
                 self.nodes.remove(id);
                 self.nodes_version = VersionMark(index);
                 self.failures.forget_node(id);
@@ -269,6 +281,7 @@ impl State {
             ObjectKind::Network => {
                 let Some(network) = self.networks.remove(id) else { return };
                 self.claims.update_network(Some(&network), None);
+                self.freed.remove_network(&network, now);
                 // Nodes know only the present network of the routing mesh, and keep their addresses
                 // until they get new ones.
                 if !network.ingress {
@@ -277,6 +290,7 @@ impl State {
             }
             ObjectKind::Service => {
                 self.claims.update_service(self.services.get(id), None);
+                self.freed.update_service(self.services.get(id), None, now);
                 self.service_configs.remove(id);
                 self.services.remove(id);
                 self.failures.forget_service(id);

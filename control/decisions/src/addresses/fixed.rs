@@ -8,7 +8,7 @@ use crate::{
     frontends,
     ipam::host_number,
 };
-use shoal_model::{FixedAddresses, NetAddresses, Network, Service, State};
+use shoal_model::{AddressOwner, FixedAddresses, NetAddresses, Network, Service, State};
 use std::{collections::BTreeMap, net::IpAddr};
 
 /// The addresses that services request, and IPv6 VIPs with a host number of their own, by service.
@@ -62,7 +62,7 @@ impl Pools<'_> {
         let network = state.networks.get(&vip.network_id).filter(|network| !network.ingress);
         let Some(network) = network else { return vip };
         if is_of_second_name(state, network, &vip)
-            && let Some(free) = self.take(&network.id, Vec::new())
+            && let Ok(free) = self.take(&network.id, &AddressOwner::vip(service), Vec::new())
         {
             // Until this change is stored, the service could claim the address again as its own.
             return NetAddresses { v6: free.v6, ..vip };

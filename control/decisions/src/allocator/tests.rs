@@ -392,8 +392,10 @@ fn a_removed_network_s_subnet_is_not_given_again_while_its_tasks_stop() {
         Change::Delete(ObjectKind::Network, "net-app".to_owned()),
     ]);
     world.settle();
+    world.set_cluster(|cluster| cluster.address_pools = vec!["10.0.0.0/23".parse().unwrap()]);
+    let refused = allocate_subnet(&world.state, &request(None, false));
+    assert!(matches!(refused, Err(SubnetError::Exhausted { .. })), "{refused:?}");
     let next = |world: &World| allocate_subnet(&world.state, &request(None, false)).unwrap().0;
-    assert_eq!(next(&world).to_string(), "10.0.2.0/24");
     world.run();
     world.pass(1_000);
     world.run();
@@ -417,6 +419,7 @@ fn a_subnet_that_is_asked_for_again_at_once_has_other_addresses_until_the_old_ta
     assert!(allocate_subnet(&world.state, &request(Some("10.0.1.0/24"), false)).is_ok());
     world.network("anew", "10.0.1.0/24");
     world.service("many", 250, &["anew"], |_| {});
+    world.pass(15_000);
     world.settle();
     let held = world.state.addresses_held("net-anew").unwrap();
     assert_eq!((old.len(), held.len()), (2, 251), "254 but the gateway's and the old tasks'");

@@ -6,6 +6,7 @@ use crate::{
     claims::Claims,
     dependency::{Dependency, DependencyKind},
     failures::Failures,
+    freed::Freed,
     index::Index,
     journal::Journal,
     objects::{Cluster, Network, Node},
@@ -44,6 +45,7 @@ impl State {
             secrets: self.secrets.clone(),
             configs: self.configs.clone(),
             records: self.records.clone(),
+            freed: self.freed.clone(),
             failures: self.failures.clone(),
             bans: self.bans.clone(),
             latest: self.latest,
@@ -75,6 +77,8 @@ pub(super) struct Stored {
     records: BTreeMap<String, Arc<Record>>,
     #[serde(default)]
     removed_networks: BTreeMap<String, Network>,
+    #[serde(default)]
+    freed: Freed,
     #[serde(default)]
     failures: Failures,
     #[serde(default)]
@@ -114,6 +118,7 @@ impl From<Stored> for State {
             configs,
             records: stored.records,
             removed_networks,
+            freed: stored.freed,
             failures,
             bans,
             latest,

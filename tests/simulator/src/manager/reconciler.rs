@@ -175,7 +175,9 @@ impl World {
         let now = self.state_time(m);
         let release = next_release(&self.peers[m].state);
         let Some(leadership) = &mut self.leaderships[m] else { return };
-        let due = leadership.reconciler.orchestrator.next_due(now).into_iter().chain(release).min();
+        let cores = &mut leadership.reconciler;
+        let due = [cores.orchestrator.next_due(now), cores.allocator.next_due(), release];
+        let due = due.into_iter().flatten().min();
         leadership.reconciler.stage = Stage::Sleeping;
         let rest = leadership.reconciler.rest;
         let sleep = due.map_or(rest, |due| crate::time::ns(due.since(now)).min(rest));

@@ -2,7 +2,7 @@
 
 use super::Stack;
 use crate::{
-    fixture::{Scene, cluster},
+    fixture::{Scene, cluster, patient_wget},
     upstream::Serving,
 };
 use anyhow::ensure;
@@ -54,6 +54,29 @@ services:
 "#;
     let cluster = cluster();
     Stack::new(&cluster, "unready", FILE).deploy(&[]).unwrap();
+}
+
+#[test]
+fn a_stack_that_is_deployed_again_while_its_old_tasks_stop_serves_at_its_former_vips() {
+    const FILE: &str = r#"
+services:
+  admin: { BASE, stop_grace_period: 8s, entrypoint: [sh, -c, "echo admin >/tmp/id; httpd -h /tmp; sleep 1d"] }
+  shop: { BASE, stop_grace_period: 8s, entrypoint: [sh, -c, "echo shop >/tmp/id; httpd -h /tmp; sleep 1d"] }
+"#;
+    let cluster = cluster();
+    let stack = Stack::new(&cluster, "again", FILE);
+    stack.deploy(&[]).unwrap();
+    let names = ["admin", "shop"];
+    let vips = || names.map(|name| cluster.vip(&format!("again_{name}"), "again_default").unwrap());
+    let before = vips();
+    stack.shoal("stack rm --detach=true again");
+    let mut scene = Scene::on(&cluster);
+    scene.network("again-other", &[]);
+    stack.deploy(&[]).unwrap();
+    assert_eq!(vips(), before);
+    for (name, vip) in names.into_iter().zip(before) {
+        assert_eq!(stack.in_task("again_shop", &patient_wget(&format!("{vip}/id"))), name);
+    }
 }
 
 #[test]

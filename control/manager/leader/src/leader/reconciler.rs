@@ -84,7 +84,8 @@ pub(crate) async fn run((store, strays): (Store, Strays), stop: CancellationToke
         };
         let now = store.read(|state| store.time(state, clock::now()));
         let release = store.read(next_release);
-        let due = cores.orchestrator.next_due(now).into_iter().chain(release).min();
+        let due = [cores.orchestrator.next_due(now), cores.allocator.next_due(), release];
+        let due = due.into_iter().flatten().min();
         let sleep = due.map_or(MAX_SLEEP, |due| due.since(now).min(MAX_SLEEP));
         tokio::select! {
             () = stop.cancelled() => return,
