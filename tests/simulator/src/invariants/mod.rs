@@ -7,6 +7,7 @@ mod acknowledged;
 mod addresses;
 mod agreement;
 mod backends;
+mod cached_addresses;
 mod capacity;
 mod certificates;
 mod checks;

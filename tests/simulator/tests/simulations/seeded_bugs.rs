@@ -24,6 +24,8 @@ const PROOFS: &[Proof] = &[
     Proof(Bug::RemoveUsed, &["versions", "secrets"], 60, 23),
     Proof(Bug::ReuseAddress, &["addresses"], 60, 2),
     Proof(Bug::ReuseBeforeRelease, &["addresses"], 60, 2),
+    Proof(Bug::ReuseCachedAddress, &["cached_addresses"], 60, 2),
+    Proof(Bug::ForgetFormerVip, &["cached_addresses"], 60, 22),
     Proof(Bug::SharePort, &["ports"], 60, 34),
     Proof(Bug::KeepPort, &["ports"], 60, 3),
     Proof(Bug::ForgetMaxReplicas, &["capacity"], 60, 2),
