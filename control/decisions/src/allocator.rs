@@ -4,15 +4,16 @@ use crate::{
     StrayAddresses,
     addresses::{FixedVips, Pools, Shortage, release},
     filters::{knows_handover, takes_tasks},
+    fixed_addresses::is_at,
     ports::{PortError, Ports},
     spec::network_of,
 };
 use shoal_labels::FrontendKind;
 use shoal_model::{
     ADDRESS_CACHE_TIME, AddressOwner, AttachmentRequest, Change, ContainerAttachment,
-    EndpointState, NetAddresses, Network, Node, NodeNetwork, NodeState, Object, ObjectKind,
-    PortAddresses, Service, State, Task, TaskState, Timestamp, attachments, docker, has_frontend,
-    publishes_ports, uses_routing_mesh, uses_vip,
+    EndpointState, FixedAddresses, NetAddresses, Network, Node, NodeNetwork, NodeState, Object,
+    ObjectKind, PortAddresses, Service, State, Task, TaskState, Timestamp, attachments, docker,
+    has_frontend, publishes_ports, uses_routing_mesh, uses_vip,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -274,7 +275,33 @@ fn endpoint<'a>(
     if has_frontend(&service.spec, FrontendKind::SecondName) {
         add_second_vips(state, service, &had.second_vips, pools, &mut given);
     }
+    if state.service_config(&service.id).traffic.group().is_some() {
+        add_group_vips(state, service, &had.group_vips, pools, &mut given);
+    }
     given
+}
+
+/// A member's static address leads to that member, so the group's name needs another VIP there.
+fn add_group_vips(
+    state: &State,
+    service: &Service,
+    had: &[NetAddresses],
+    pools: &mut Pools<'_>,
+    given: &mut EndpointState,
+) {
+    let fixed = FixedAddresses::of(service.spec.labels.as_ref());
+    let is_static = |vip: &&NetAddresses| fixed.0.iter().any(|address| is_at(vip, *address));
+    let owner = AddressOwner::group_vip(service);
+    for network in given.vips.iter().filter(is_static).map(|vip| &vip.network_id) {
+        let kept = had.iter().find(|vip| vip.network_id == *network).cloned();
+        match kept.map_or_else(|| pools.take(network, &owner, Vec::new()), Ok) {
+            Ok(vip) => given.group_vips.push(vip),
+            Err(shortage) => {
+                let why = explain(state, network, shortage);
+                given.err = format!("no virtual address for the group: {why}");
+            }
+        }
+    }
 }
 
 /// Gives the second name a VIP on each network that has names.

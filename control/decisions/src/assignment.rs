@@ -15,7 +15,8 @@ use shoal_model::{
     NodeAssignment, NodeTable, Payload, PublishedPort, STACK_NETWORKS_OPTION, Service,
     ServiceOptions, State, TableNetwork, TablePeer, TableService, TableTask, TableTrust, Task,
     TaskState, TaskStatus, TaskTimes, Timestamp, TrustedSubnets, attachments,
-    checks::SECOND_VIPS_OPTION, docker, needs, node_options, stack_in,
+    checks::{GROUP_VIPS_OPTION, SECOND_VIPS_OPTION},
+    docker, needs, node_options, stack_in,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -448,13 +449,18 @@ pub(crate) fn ports_and_options(
     let mut options = node_options(&service.spec, &networks);
     options.extend(ports.option());
     options.extend(stack_networks(state, service).map(|ids| (STACK_NETWORKS_OPTION.into(), ids)));
-    options.extend(second_vips(service).map(|json| (SECOND_VIPS_OPTION.into(), json)));
+    if let Some(endpoint) = &service.endpoint {
+        options.extend(vips_option(SECOND_VIPS_OPTION, &endpoint.second_vips));
+        options.extend(vips_option(GROUP_VIPS_OPTION, &endpoint.group_vips));
+    }
     (ports.open, options)
 }
 
-fn second_vips(service: &Service) -> Option<String> {
-    let vips = &service.endpoint.as_ref()?.second_vips;
-    if vips.is_empty() { None } else { serde_json::to_string(vips).ok() }
+fn vips_option(name: &str, vips: &[NetAddresses]) -> Option<(String, String)> {
+    if vips.is_empty() {
+        return None;
+    }
+    Some((name.to_owned(), serde_json::to_string(vips).ok()?))
 }
 
 /// Ids of a service's networks that belong to its stack, with commas between.

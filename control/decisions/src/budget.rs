@@ -158,6 +158,11 @@ fn demand(state: &State, spec: &docker::ServiceSpec) -> Demand {
     let members = if options.group().is_some() { shoal_model::checks::MAX_MEMBERS } else { 1 };
     // A canary's tasks are also backends of another service.
     let backends = tasks * (vips * members as u64 + u64::from(options.canary.is_some()));
+    // A member's static address is one more VIP, with only its own tasks.
+    let has_static = !shoal_model::FixedAddresses::of(spec.labels.as_ref()).0.is_empty();
+    let member_vips = u64::from(options.group().is_some() && has_static);
+    let vips = vips + member_vips;
+    let backends = backends + tasks * member_vips;
     // A node has these once, so they count for the first network alone.
     let mut once = (
         (options.allow_from.iter().flatten().count() + options.limited.len()) as u64,

@@ -15,6 +15,9 @@ pub const MAX_MEMBERS: usize = 16;
 /// The option with [`crate::ServiceOptions::second_vips`], as JSON. It is not a label.
 pub const SECOND_VIPS_OPTION: &str = "second-vips";
 
+/// The option with [`crate::ServiceOptions::group_vips`], as JSON. It is not a label.
+pub const GROUP_VIPS_OPTION: &str = "group-vips";
+
 /// The results of one node's tasks, by task ID.
 pub type NodeResults = BTreeMap<String, TaskResults>;
 

@@ -33,6 +33,8 @@ pub enum AddressOwner {
     Vip(String),
     /// The VIP of that service's second name.
     SecondVip(String),
+    /// The VIP that this service has for its group.
+    GroupVip(String),
     /// Any task of that service.
     Task(String),
     /// The standalone container with this name.
@@ -52,6 +54,11 @@ impl AddressOwner {
         AddressOwner::SecondVip(service.name().to_ascii_lowercase())
     }
 
+    /// The owner of the VIPs that a member has for its group.
+    pub fn group_vip(service: &Service) -> AddressOwner {
+        AddressOwner::GroupVip(service.name().to_ascii_lowercase())
+    }
+
     /// The owner of a task's addresses. Its service may be gone, so this reads `SERVICE.SLOT.ID`.
     pub fn task(task: &Task) -> AddressOwner {
         let service = task.name.rsplitn(3, '.').last().unwrap_or(&task.name);
@@ -65,7 +72,7 @@ impl AddressOwner {
 
     /// Whether the address is a virtual one.
     pub fn is_vip(&self) -> bool {
-        matches!(self, Self::Vip(_) | Self::SecondVip(_))
+        matches!(self, Self::Vip(_) | Self::SecondVip(_) | Self::GroupVip(_))
     }
 }
 
@@ -226,7 +233,8 @@ fn of_service(service: Option<&Service>) -> Vec<Held<'_>> {
     let Some(endpoint) = &service.endpoint else { return Vec::new() };
     let own = held(&endpoint.vips, AddressOwner::vip(service));
     let second = held(&endpoint.second_vips, AddressOwner::second_vip(service));
-    own.chain(second).collect()
+    let group = held(&endpoint.group_vips, AddressOwner::group_vip(service));
+    own.chain(second).chain(group).collect()
 }
 
 fn of_containers(node: Option<&Node>) -> Vec<Held<'_>> {

@@ -51,12 +51,31 @@ impl TableService {
     /// The virtual addresses of one kind of frontend, on the node's networks.
     pub fn vips_of(&self, kind: FrontendKind) -> Vec<&NetAddresses> {
         match kind {
-            FrontendKind::Vip | FrontendKind::MeshPort => self.vips.iter().collect(),
+            FrontendKind::Vip | FrontendKind::MeshPort => {
+                self.vips.iter().map(|vip| self.group_vip_beside(vip).unwrap_or(vip)).collect()
+            }
             FrontendKind::SecondName => self.second_vips().collect(),
-            FrontendKind::TaskAddress
-            | FrontendKind::PublishedPort
-            | FrontendKind::HostPort
-            | FrontendKind::Route => Vec::new(),
+            FrontendKind::TaskAddress => self.member_vips().collect(),
+            FrontendKind::PublishedPort | FrontendKind::HostPort | FrontendKind::Route => {
+                Vec::new()
+            }
         }
+    }
+
+    /// The static addresses of a group's member. Like its name, they lead to its own tasks.
+    pub fn member_vips(&self) -> impl Iterator<Item = &NetAddresses> {
+        self.vips.iter().filter(|vip| self.group_vip_beside(vip).is_some())
+    }
+
+    /// The virtual addresses of all frontends, on the node's networks.
+    pub fn all_vips(&self) -> impl Iterator<Item = &NetAddresses> {
+        let of_group = self.vips.iter().filter_map(|vip| self.group_vip_beside(vip));
+        self.vips.iter().chain(self.second_vips()).chain(of_group)
+    }
+
+    fn group_vip_beside(&self, own: &NetAddresses) -> Option<&NetAddresses> {
+        // The allocator frees these VIPs only after the service has left its group.
+        self.options.group()?;
+        self.options.group_vips.iter().find(|vip| vip.network_id == own.network_id)
     }
 }

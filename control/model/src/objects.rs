@@ -488,6 +488,10 @@ pub struct EndpointState {
     /// Virtual addresses of the service's second name, if it has one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub second_vips: Vec<NetAddresses>,
+    /// For a group's member: the VIPs that lead to the group, on the networks where its own VIP is a
+    /// static address and leads to the member.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub group_vips: Vec<NetAddresses>,
     /// Published ports (`ingress` mode).
     #[serde(with = "crate::port_ranges::list")]
     pub ports: Vec<PublishedPort>,
@@ -498,7 +502,7 @@ pub struct EndpointState {
 impl EndpointState {
     /// The virtual addresses of all of the service's names.
     pub fn all_vips(&self) -> impl Iterator<Item = &NetAddresses> {
-        self.vips.iter().chain(&self.second_vips)
+        self.vips.iter().chain(&self.second_vips).chain(&self.group_vips)
     }
 
     /// Whether one of them is this address.

@@ -13,7 +13,7 @@ pub use limited::Limited;
 
 use crate::{
     ALLOW_CLIENTS, ClientPolicy, DENY_CLIENTS, NetAddresses,
-    checks::{Checks, SECOND_VIPS_OPTION},
+    checks::{Checks, GROUP_VIPS_OPTION, SECOND_VIPS_OPTION},
     docker,
     http::REACHES,
     network_requests::protocol_number,
@@ -181,6 +181,9 @@ pub struct ServiceOptions {
     /// The VIPs of its second name, on all its networks. Only nodes have them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub second_vips: Vec<NetAddresses>,
+    /// Its [VIPs for its group](crate::EndpointState::group_vips). Only nodes have them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub group_vips: Vec<NetAddresses>,
     /// How clients' packets get from node to node.
     pub transport: Transport,
     /// The service whose connections it shares.
@@ -317,6 +320,9 @@ impl ServiceOptions {
         options.checks = checks.unwrap_or_default().map(Box::new);
         if let Some(json) = labels.get(SECOND_VIPS_OPTION) {
             options.second_vips = serde_json::from_str(json).unwrap_or_default();
+        }
+        if let Some(json) = labels.get(GROUP_VIPS_OPTION) {
+            options.group_vips = serde_json::from_str(json).unwrap_or_default();
         }
         let bound = labels.get(crate::port_addresses::BOUND_OPTION);
         options.bound = bound.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();

@@ -11,12 +11,12 @@ use std::{
 
 impl LbTable {
     /// Gives each address and port to its first claimant, and removes what points to the others.
-    /// Nodes come before tasks, and main VIPs last, because only those can be chosen by a user.
+    /// Nodes come before tasks, and the VIPs that a user can choose come last.
     pub fn remove_conflicts(&mut self) {
         let mut addresses = HashSet::new();
         self.endpoints.sort_by_key(|endpoint| endpoint.task.is_some());
         self.endpoints.retain(|endpoint| addresses.insert(endpoint.address));
-        for vips in [&mut self.second_vips, &mut self.vips] {
+        for vips in [&mut self.second_vips, &mut self.vips, &mut self.member_vips] {
             let mut places = HashSet::new();
             vips.retain(|vip| {
                 addresses.insert(vip.address)
@@ -40,8 +40,8 @@ impl LbTable {
         let is_displaced = |task: &String, address: IpAddr| {
             holders.get(&address).is_some_and(|holder| holder.task.as_ref() != Some(task))
         };
-        for VipEntry { network, backends, .. } in self.vips.iter_mut().chain(&mut self.second_vips)
-        {
+        let vips = self.vips.iter_mut().chain(&mut self.second_vips).chain(&mut self.member_vips);
+        for VipEntry { network, backends, .. } in vips {
             backends.retain(|backend| {
                 !is_displaced(&backend.task, backend.address)
                     && holders

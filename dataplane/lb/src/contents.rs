@@ -159,6 +159,9 @@ pub fn contents(table: &LbTable, previous: &Contents) -> Result<Contents, TableE
     for vip in &table.second_vips {
         add_vip(&mut c, &mut ids, vip, VipName::Second, &services)?;
     }
+    for vip in &table.member_vips {
+        add_vip(&mut c, &mut ids, vip, VipName::Member, &services)?;
+    }
     for task in &table.ingress_tasks {
         let refused = TableError::IngressKey { task: task.task.clone(), key: task.key };
         if task.key == 0 || task.key > MAX_INGRESS_KEY {

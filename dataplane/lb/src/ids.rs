@@ -13,6 +13,7 @@ use std::{
 pub(crate) enum VipName {
     Main,
     Second,
+    Member,
 }
 
 impl VipName {
@@ -24,13 +25,15 @@ impl VipName {
             (VipName::Main, true) => format!("{service}/6").into(),
             (VipName::Second, false) => format!("{service}/second").into(),
             (VipName::Second, true) => format!("{service}/second/6").into(),
+            (VipName::Member, false) => format!("{service}/member").into(),
+            (VipName::Member, true) => format!("{service}/member/6").into(),
         }
     }
 }
 
 /// All hashes that stand for a service in the maps.
 pub fn service_hashes(service: &str) -> impl Iterator<Item = u64> {
-    let names = [VipName::Main, VipName::Second].into_iter();
+    let names = [VipName::Main, VipName::Second, VipName::Member].into_iter();
     names.flat_map(move |name| [false, true].map(|is_v6| id(&name.service_id(service, is_v6))))
 }
 

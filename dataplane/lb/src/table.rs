@@ -20,6 +20,8 @@ pub struct LbTable {
     pub vips: Vec<VipEntry>,
     /// VIPs of services' second names. They have their service's options, but no canaries.
     pub second_vips: Vec<VipEntry>,
+    /// Static addresses of groups' members. They too have their service's options, but no canaries.
+    pub member_vips: Vec<VipEntry>,
     /// Ports published through the routing mesh.
     pub ports: Vec<PortEntry>,
     /// Tasks of services with published ports and of their canaries, on all nodes.

@@ -105,3 +105,33 @@ fn a_second_name_keeps_its_vips_even_if_an_earlier_version_gave_one_away() {
     assert!(!vip(&world, "six").ends_with(&taken.v6.unwrap().to_string()));
     assert_eq!(second(&world), taken);
 }
+
+#[test]
+fn only_a_member_with_a_static_address_has_another_vip_for_its_group() {
+    let mut world = world("");
+    let members =
+        [("fixed", "10.0.1.50", true), ("plain", "", true), ("alone", "10.0.1.60", false)];
+    for (name, addresses, is_member) in members {
+        world.service(name, 1, &["app"], |spec| {
+            fix(spec, addresses);
+            let labels = spec.labels.get_or_insert_default();
+            labels.insert(shoal_labels::CHECK.into(), "tcp:1".into());
+            labels.extend(is_member.then(|| (shoal_labels::GROUP.into(), "db".into())));
+        });
+    }
+    world.run();
+    let own_addresses = |world: &World| {
+        let table = crate::assignment(&world.state, "n1").table;
+        let own = table.services.iter().flat_map(|service| service.member_vips());
+        Vec::from_iter(own.map(|vip| vip.v4.to_string()))
+    };
+    assert_eq!(own_addresses(&world), ["10.0.1.50"]);
+    let of_group = world.of("fixed").endpoint.as_ref().unwrap().group_vips[0].v4;
+    let is_held =
+        |world: &World| world.state.addresses_held("net-app").unwrap().contains_key(&of_group);
+    assert!(is_held(&world));
+    world.set_service("fixed", |service| fix(&mut service.spec, "10.0.1.50"));
+    assert!(own_addresses(&world).is_empty());
+    world.run();
+    assert!(!is_held(&world));
+}

@@ -1,7 +1,7 @@
 //! Translates the plans of a service's VIPs and published ports into the load balancer's table. Pure.
 use crate::{
     nearness::Here,
-    tables::{addresses, offers_starting_tasks},
+    tables::{addresses, is_starting_in_stack, offers_starting_tasks},
 };
 use shoal_decisions::traffic::{
     Access, Backend, FrontendKind, Permit, Plan, Resolver, Viewpoint as _, WhenEmpty,
@@ -42,14 +42,20 @@ impl<'a> Translator<'a> {
             self.resolve(service, FrontendKind::Vip);
         // The kernel reports every waiting connection, and `SleeperWatch` decides what it wakes.
         let WhenEmpty { missing: _, wakes: _, wait_seconds } = when_empty;
-        for vip in &service.vips {
+        for vip in service.vips_of(FrontendKind::Vip) {
             let mut backends = backends.clone();
             if offers_starting_tasks(service, &vip.network_id) {
-                let starting = service.tasks.iter().filter(|task| task.is_starting());
-                let starting = starting.filter(|task| self.here.may_run(task));
-                backends.extend(starting.map(|task| Backend { service, task }));
+                backends.extend(self.starting(service));
             }
             lb.vips.extend(self.vip_entries(service, vip, &backends));
+        }
+        for vip in service.member_vips() {
+            let mut own = self.resolve(service, FrontendKind::TaskAddress).backends;
+            // Members may have to find each other before they are healthy.
+            if is_starting_in_stack(service, &vip.network_id) {
+                own.extend(self.starting(service));
+            }
+            lb.member_vips.extend(self.vip_entries(service, vip, &own));
         }
         if service.second_vips().next().is_some() {
             // The rest of this plan is the same, and both names share one entry of options.
@@ -115,6 +121,11 @@ impl<'a> Translator<'a> {
 
     fn resolve(&self, service: &'a TableService, kind: FrontendKind) -> Plan<'a> {
         self.resolver.resolve(service, kind, &self.here)
+    }
+
+    fn starting(&self, service: &'a TableService) -> impl Iterator<Item = Backend<'a>> {
+        let starting = service.tasks.iter().filter(|task| task.is_starting());
+        starting.filter(|task| self.here.may_run(task)).map(move |task| Backend { service, task })
     }
 
     /// One entry for each address family.

@@ -1,7 +1,7 @@
 //! Metrics of what becomes of TCP connections, whatever their protocol.
 use super::{Families, Written, balancer::Backend, histogram::Histograms};
 use shoal_judge::{Share, Symptom};
-use shoal_lb::{Counters, RESPONSE_FIRST_US, id, monotonic_now, verdict_of};
+use shoal_lb::{Counters, RESPONSE_FIRST_US, monotonic_now, service_hashes, verdict_of};
 use shoal_model::NodeTable;
 use std::collections::BTreeMap;
 
@@ -74,7 +74,8 @@ pub(super) fn of_services(
     // Zeros too, so that Prometheus sees the first refusals as an increase.
     let with_vips = table.services.iter().filter(|service| !service.vips.is_empty());
     let counts = BTreeMap::from_iter(with_vips.map(|service| {
-        ([service.name.as_str()], counters.refusals.get(&id(&service.id)).copied().unwrap_or(0))
+        let of_vips = service_hashes(&service.id).filter_map(|hash| counters.refusals.get(&hash));
+        ([service.name.as_str()], of_vips.sum::<u64>())
     }));
     written.add(&refused, counts.into_iter());
     Ok(())

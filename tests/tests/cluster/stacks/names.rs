@@ -80,6 +80,43 @@ services:
 }
 
 #[test]
+fn the_static_address_of_a_groups_member_leads_to_that_member_and_the_name_to_the_primary() {
+    const FILE: &str = r#"
+x-member: &member { labels: { shoal.lb.group: db, shoal.lb.check: "http:80/primary" } }
+services:
+  one:
+    BASE
+    entrypoint: [sh, -c, "echo one >/tmp/id; touch /tmp/primary; exec httpd -f -h /tmp"]
+    networks: { default: { ipv4_address: 172.29.165.11 } }
+    deploy: *member
+  two:
+    BASE
+    entrypoint: [sh, -c, "echo two >/tmp/id; exec httpd -f -h /tmp"]
+    networks: { default: { ipv4_address: 172.29.165.12 } }
+    deploy: *member
+networks: { default: { ipam: { config: [{ subnet: 172.29.165.0/24 }] } } }
+"#;
+    let cluster = cluster();
+    let stack = Stack::new(&cluster, "members", FILE);
+    stack.deploy(&["--detach=true"]).unwrap();
+    let wait_for_page = |host: &str, expected: &str| {
+        wait_for(host, patiently(), || {
+            let script = format!("timeout 5 wget -qO- {host}/id || true");
+            let page = stack.in_task("members_one", &script);
+            ensure!(page == expected, "{page:?}, not {expected}");
+            Ok(())
+        })
+        .unwrap();
+    };
+    wait_for_page("db", "one");
+    wait_for_page("172.29.165.12", "two");
+    stack.in_task("members_one", "rm /tmp/primary");
+    stack.in_task("members_two", "touch /tmp/primary");
+    wait_for_page("db", "two");
+    wait_for_page("172.29.165.11", "one");
+}
+
+#[test]
 fn a_dns_server_at_a_fixed_address_serves_a_service_that_was_created_earlier() {
     const FILE: &str = "
 services:

@@ -49,7 +49,7 @@ impl Names {
             names.addresses.insert(address, node_end(hostname));
         }
         for service in &table.services {
-            for vip in service.vips.iter().chain(service.second_vips()) {
+            for vip in service.all_vips() {
                 let end = FlowEnd { service: Some(service.name.clone()), ..FlowEnd::default() };
                 names.add(vip, &end);
             }

@@ -81,7 +81,7 @@ impl Collector {
         for service in &table.services {
             let id = MemberId::of(&service.id);
             let of_tasks = service.tasks.iter().flat_map(|task| &task.networks);
-            let all = service.vips.iter().chain(service.second_vips()).chain(of_tasks);
+            let all = service.all_vips().chain(of_tasks);
             collector.owners.extend(all.flat_map(addresses).map(|address| (address, id)));
             let here = service.tasks.iter().filter(|task| local.contains_key(&task.id));
             collector.tasks.extend(here.map(|task| (MemberId::of(&task.id), id)));

@@ -23,11 +23,7 @@ impl<'a> Holders<'a> {
             holders.entry(address).and_modify(|holder| *holder = id);
         };
         for service in &table.services {
-            service
-                .vips
-                .iter()
-                .chain(service.second_vips())
-                .for_each(|vip| give(vip.v4, &service.id));
+            service.all_vips().for_each(|vip| give(vip.v4, &service.id));
             // A task of this node has no entry before it is attached.
             for task in
                 service.tasks.iter().filter(|t| t.node_id != node || local.contains_key(&t.id))

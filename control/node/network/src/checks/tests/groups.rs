@@ -49,6 +49,44 @@ fn a_members_own_name_leads_to_its_withdrawn_task() {
     assert_eq!(names.find(&["app".into()], "web").unwrap().0, [IpAddr::from([10, 0, 1, 11])]);
 }
 
+/// [`members`], where the VIP of `web` is a static address.
+fn members_with_static_address() -> NodeTable {
+    let mut table = members();
+    let web = &mut table.services[0];
+    web.options.group_vips = vec![NetAddresses { v4: [10, 0, 1, 6].into(), ..web.vips[0].clone() }];
+    table
+}
+
+#[test]
+fn a_members_static_address_leads_to_its_own_task_whichever_is_the_primary() {
+    let members = members_with_static_address();
+    let own = IpAddr::from(members.services[0].vips[0].v4);
+    for (of_a, of_b, primary) in
+        [(REPLICA, PRIMARY, "b"), (PRIMARY, REPLICA, "a"), (REPLICA, REPLICA, "")]
+    {
+        let table = known(of_a, of_b).applied_to(&members);
+        assert_eq!(reached(&table, "db"), [primary, primary]);
+        assert!(!name_table(&table).find(&["app".into()], "db").unwrap().0.contains(&own));
+        let lb = lb_table(&table, &node(), &local());
+        assert_eq!(lb.member_vips[0].address, own);
+        assert_eq!(backends(&lb.member_vips), "a");
+        let maps = contents(&lb, &Contents::default()).unwrap();
+        assert_eq!(maps.vips[&own.into()].count, 1);
+        assert_ne!(maps.vips[&own.into()].policy, 0, "the member's policy applies");
+    }
+}
+
+#[test]
+fn a_members_static_address_leads_to_its_starting_task_only_within_its_stack() {
+    let mut table = members_with_static_address();
+    table.services[0].tasks[0].serving = false;
+    table.services[0].tasks[0].host_names = vec!["first".into()];
+    let behind = |table: &NodeTable| backends(&lb_table(table, &node(), &local()).member_vips);
+    assert_eq!(behind(&table), "");
+    table.services[0].options.stack_networks = vec!["app".into()];
+    assert_eq!(behind(&table), "a");
+}
+
 #[test]
 fn another_members_port_does_not_bypass_a_policy() {
     let restrictions: [fn(&mut ServiceOptions); 2] = [

@@ -34,12 +34,13 @@ fn kind(
     let is_called = |protocol, port| is_of_host && protocol == number && port == target.port();
     let is_proxied = protocol == TraceProtocol::Tcp && input.http_ports.contains_key(&target);
     FrontendKind::ALL.into_iter().find(|kind| match kind {
-        FrontendKind::Vip => !is_proxied && service.vips.iter().any(is_target),
+        FrontendKind::Vip => !is_proxied && service.vips_of(*kind).into_iter().any(is_target),
         FrontendKind::SecondName | FrontendKind::MeshPort => {
             service.vips_of(*kind).into_iter().any(is_target)
         }
         FrontendKind::TaskAddress => {
-            service.tasks.iter().flat_map(|task| &task.networks).any(is_target)
+            let of_tasks = service.tasks.iter().flat_map(|task| &task.networks);
+            of_tasks.chain(service.member_vips()).any(is_target)
         }
         FrontendKind::PublishedPort => {
             service.all_ports().any(|port| is_called(port.protocol, port.published))
