@@ -25,7 +25,7 @@ use std::{
 };
 
 /// Programs attached to the control group.
-pub(crate) const AT_CGROUP: [&str; 12] = [
+pub(crate) const AT_CGROUP: [&str; 14] = [
     "vip_connect4",
     "vip_connect6",
     "vip_sendmsg4",
@@ -34,6 +34,8 @@ pub(crate) const AT_CGROUP: [&str; 12] = [
     "vip_recvmsg6",
     "vip_getpeername4",
     "vip_getpeername6",
+    "vip_getsockname4",
+    "vip_getsockname6",
     "vip_release",
     "tcp_notices",
     // After `tcp_notices`, which replaces the callbacks that a socket has requested.

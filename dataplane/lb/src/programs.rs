@@ -129,6 +129,8 @@ fn open(name: &str, path: &Path) -> Result<Program, ProgramError> {
         "vip_recvmsg6" => At::UDPRecvMsg6,
         "vip_getpeername4" => At::GetPeerName4,
         "vip_getpeername6" => At::GetPeerName6,
+        "vip_getsockname4" => At::GetSockName4,
+        "vip_getsockname6" => At::GetSockName6,
         "vip_release" => {
             let release = CgroupSockAttachType::SockRelease;
             return CgroupSock::from_pin(path, release).map(Program::CgroupSock);

@@ -15,7 +15,7 @@ use crate::{Lease, Tables, ip, isolated, system};
 const VARIABLE: &str = "SHOAL_TEST_CGROUP";
 /// Another one: its maps and programs. Its parent loads them, so that tests can share them.
 const IDS: &str = "SHOAL_TEST_IDS";
-const ADDRESS_PROGRAMS: [&str; 8] = [
+const ADDRESS_PROGRAMS: [&str; 10] = [
     "vip_connect4",
     "vip_connect6",
     "vip_sendmsg4",
@@ -24,6 +24,8 @@ const ADDRESS_PROGRAMS: [&str; 8] = [
     "vip_recvmsg6",
     "vip_getpeername4",
     "vip_getpeername6",
+    "vip_getsockname4",
+    "vip_getsockname6",
 ];
 
 /// A control group with this process and the programs attached.

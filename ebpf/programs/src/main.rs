@@ -95,7 +95,7 @@ use aya_ebpf::{
     programs::{SockAddrContext, SockContext, SockOpsContext, SockoptContext, TcContext},
 };
 use shoal_maps::{DropReason, EventHook};
-use sockets::{Family, connect, peer, release, udp};
+use sockets::{Family, connect, peer, release, sorting, udp};
 
 /// Why a packet program does not forward a packet.
 #[derive(Clone, Copy)]
@@ -312,6 +312,18 @@ pub fn vip_getpeername4(ctx: SockAddrContext) -> i32 {
 #[cgroup_sock_addr(getpeername6)]
 pub fn vip_getpeername6(ctx: SockAddrContext) -> i32 {
     peer::name(&ctx, Family::V6)
+}
+
+/// `getsockname()`, IPv4.
+#[cgroup_sock_addr(getsockname4)]
+pub fn vip_getsockname4(ctx: SockAddrContext) -> i32 {
+    sorting::name(&ctx, Family::V4)
+}
+
+/// `getsockname()`, IPv6.
+#[cgroup_sock_addr(getsockname6)]
+pub fn vip_getsockname6(ctx: SockAddrContext) -> i32 {
+    sorting::name(&ctx, Family::V6)
 }
 
 /// A socket is closed.

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use rustix::net::{AddressFamily, SocketType};
 use shoal_maps::{BackendStats, CachedCaller, Caller, CallerKey, MAX_CACHED_SOCKETS};
 use shoal_packet_tests::{Cgroup, Family};
 use shoal_test_support::{PATIENCE, eventually};
@@ -111,7 +112,66 @@ fn mapped(address: SocketAddr) -> SocketAddr {
     }
 }
 
+/// A UDP socket without a port, as the C libraries create it.
+fn unbound(family: Family) -> UdpSocket {
+    let family = if family == Family::V4 { AddressFamily::INET } else { AddressFamily::INET6 };
+    rustix::net::socket(family, SocketType::DGRAM, None).expect("a socket").into()
+}
+
+/// Disconnects and connects the socket, as glibc does, and returns its own address.
+fn probe(socket: &UdpSocket, address: IpAddr, port: u16) -> IpAddr {
+    rustix::net::connect_unspec(socket).expect("disconnected");
+    socket.connect((address, port)).expect("connected");
+    socket.local_addr().expect("an address").ip()
+}
+
 in_a_cgroup! {
+    fn the_probes_of_glibc_and_musl_learn_no_address_to_sort_by(f, cgroup) {
+        let vip = service(cgroup, f, 2, 80).ip();
+        for port in [0, 80] {
+            let glibc = unbound(f);
+            assert!(!probe(&glibc, f.app(11), port).is_unspecified());
+            assert!(probe(&glibc, f.app(12), port).is_unspecified());
+            assert!(probe(&glibc, vip, port).is_unspecified());
+        }
+        let musl = unbound(f);
+        assert!(probe(&musl, f.app(11), u16::MAX).is_unspecified());
+        assert!(!musl.local_addr().unwrap().ip().is_unspecified(), "only once");
+        if f == Family::V4 {
+            let of_both = unbound(Family::V6);
+            probe(&of_both, f.app(11), 0);
+            assert_eq!(probe(&of_both, f.app(12), 0).to_string(), "::ffff:0.0.0.0");
+        }
+    }
+    fn an_application_that_looks_for_its_own_address_finds_it(f, cgroup) {
+        service(cgroup, f, 2, 80);
+        let first = f.app(11);
+        let second = f.app(12);
+        let outside = f.app(13);
+        let socket = unbound(f);
+        // A new socket, the same task again, another port, and an address outside the cluster.
+        for (address, port) in [(first, 80), (first, 80), (second, 81), (outside, 81), (first, 81)] {
+            assert!(!probe(&socket, address, port).is_unspecified(), "{address} {port}");
+        }
+        socket.connect((second, 81)).unwrap();
+        assert!(!socket.local_addr().unwrap().ip().is_unspecified(), "it has not disconnected");
+        assert!(!probe(&unbound(f), outside, u16::MAX).is_unspecified());
+        let bound = udp(f);
+        bound.connect((first, u16::MAX)).unwrap();
+        assert!(!bound.local_addr().unwrap().ip().is_unspecified());
+        cgroup.tables.endpoint(outside, APP + 1, 13, 0);
+        assert!(!probe(&unbound(f), outside, u16::MAX).is_unspecified(), "on another network");
+    }
+    fn a_socket_that_looks_like_a_probe_still_sends_and_receives(f, cgroup) {
+        service(cgroup, f, 1, u16::MAX);
+        let socket = unbound(f);
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        probe(&socket, f.app(11), u16::MAX);
+        socket.send(b"?").unwrap();
+        let mut byte = [0];
+        socket.recv(&mut byte).unwrap();
+        assert_eq!(byte, [11]);
+    }
     fn a_cached_key_counts_only_with_its_own_caller(f, cgroup) {
         let vip = service(cgroup, f, 1, 80);
         cgroup.tables.caller(cgroup.cookie, shoal_maps::id(shoal_maps::INTERNAL));

@@ -63,6 +63,8 @@ fn every_program_is_accepted_by_the_verifier() {
             "vip_connect6",
             "vip_getpeername4",
             "vip_getpeername6",
+            "vip_getsockname4",
+            "vip_getsockname6",
             "vip_recvmsg4",
             "vip_recvmsg6",
             "vip_release",

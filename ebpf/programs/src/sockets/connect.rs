@@ -6,7 +6,7 @@ use crate::{
     counters, events, maps,
     packet::{TCP, UDP},
     records,
-    sockets::{self, ALLOW, Family, Unreachable, proxy, refuse, release},
+    sockets::{self, ALLOW, Family, Unreachable, proxy, refuse, release, sorting},
 };
 
 /// Replaces a VIP by a backend and stores both in the socket's record.
@@ -25,6 +25,9 @@ pub(crate) fn handle(ctx: &SockAddrContext, family: Family) -> i32 {
         release::release_connection(unsafe { &mut *record });
     }
     let address = sockets::address(ctx, family);
+    if protocol == u32::from(UDP) {
+        sorting::note_connect(ctx, &address);
+    }
     let Some(vip) = maps::vip(&address) else {
         return match protocol == u32::from(TCP) {
             true => sockets::check_policy(ctx, &address).map_or_else(refuse, |()| ALLOW),

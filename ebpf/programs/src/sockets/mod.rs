@@ -5,6 +5,7 @@ mod context;
 pub(crate) mod peer;
 mod proxy;
 pub(crate) mod release;
+pub(crate) mod sorting;
 pub(crate) mod udp;
 
 use core::{ffi::c_void, mem::offset_of};
