@@ -61,6 +61,8 @@ pub struct ServiceLookups {
     pub classes: [u64; LOOKUP_BOUNDS.len()],
     /// The sum of their durations in microseconds.
     pub micros: u64,
+    /// Whether the service has no container on this node at present.
+    pub is_idle: bool,
 }
 
 /// One task's address lookups, by name.
@@ -77,7 +79,10 @@ impl Lookups {
     /// The totals of each service that has looked something up.
     pub fn by_service(&self) -> BTreeMap<String, ServiceLookups> {
         let services = self.services.lock();
-        let all = services.iter().map(|(name, totals)| (name.clone(), totals.lock().clone()));
+        let all = services.iter().map(|(name, totals)| {
+            let is_idle = Arc::strong_count(totals) == 1;
+            (name.clone(), ServiceLookups { is_idle, ..totals.lock().clone() })
+        });
         all.filter(|(_, totals)| totals.counts != LookupCounts::default()).collect()
     }
 
@@ -157,6 +162,10 @@ mod tests {
         crash("worker");
         crash("worker");
         assert_eq!(lookups.by_service()["worker"].counts.errors, 2);
+        assert!(lookups.by_service()["worker"].is_idle);
+        let running = lookups.recorder("worker", "t");
+        assert!(!lookups.by_service()["worker"].is_idle);
+        drop(running);
         (0..1_000).for_each(|number| crash(&number.to_string()));
         assert!(lookups.by_service().len() <= MAX_UNUSED_SERVICES + 1);
     }

@@ -2,7 +2,7 @@
 use super::{
     Families, Written,
     balancer::{backends, connection_table, load_balancer, service_status},
-    lookups::of_lookups,
+    lookups::{drop_removed, of_lookups},
 };
 use prometheus::Registry;
 use shoal_agent::Agent;
@@ -33,7 +33,9 @@ pub(super) fn of_agent(
     of_plain(&families, &agent.plain_paths())?;
     of_net(&families, &agent.net_status())?;
     let lookups = async { timeout(LOOKUPS_TIMEOUT, agent.lookups()).await };
-    of_lookups(&families, &block_in_place(|| Handle::current().block_on(lookups))??)
+    let mut lookups = block_in_place(|| Handle::current().block_on(lookups))??;
+    drop_removed(&mut lookups, &assignment.table);
+    of_lookups(&families, &lookups)
 }
 
 pub(super) fn tasks(
