@@ -5,11 +5,14 @@
 //! queried in order, except those that have stopped responding. Names of some domains can have
 //! resolvers of their own ([`DomainResolver`]).
 mod failover;
+mod pending;
 mod resolver;
 mod transport;
 
-use crate::{cache::Cache, name, query::Query, relayed};
+use crate::{cache::Cache, name, query::Query, relayed, slots::Slots};
+use hickory_proto::op::ResponseCode;
 use parking_lot::Mutex;
+use pending::Pending;
 use resolver::Resolver;
 use std::{
     fmt, io,
@@ -18,11 +21,11 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{net::TcpSocket, sync::Semaphore, time::timeout};
+use tokio::{net::TcpSocket, time::timeout};
 use transport::Network;
 
-/// Maximum number of queries that wait for a resolver, for each [`Forwarder`]. Each has a socket
-/// for every resolver that it waits for. Others wait for their turn.
+/// Maximum number of lookups that wait for a resolver, for each [`Forwarder`]. Each has a socket
+/// for every resolver that it waits for. Others wait until one ends or is overdue.
 pub const MAX_FORWARDED_QUERIES: usize = 1_024;
 /// The same for one container, so that its queries do not delay those of all others.
 pub const MAX_CONTAINER_QUERIES: usize = 256;
@@ -30,6 +33,11 @@ pub const MAX_CONTAINER_QUERIES: usize = 256;
 const MAX_RESOLVERS: usize = 3;
 /// Timeout of a query to a resolver, and for a query's turn (Docker's).
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a client waits for the resolvers before it gets an expired response (RFC 8767,
+/// section 5).
+const STALE_AFTER: Duration = Duration::from_millis(1_800);
+/// The same once they have failed to renew that response, so that an outage slows few lookups.
+const STALE_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// Port of DNS (RFC 1035).
 const DNS_PORT: u16 = 53;
@@ -90,7 +98,8 @@ pub struct Forwarder {
     /// Domains with resolvers of their own.
     domains: Vec<(String, Vec<Resolver<Network>>)>,
     network: Network,
-    permits: Semaphore,
+    slots: Arc<Slots>,
+    pending: Pending,
     cache: Mutex<Cache>,
 }
 
@@ -106,7 +115,8 @@ impl Forwarder {
             resolvers: used.map(|address| Resolver::new(network.clone(), *address)).collect(),
             domains: Vec::new(),
             network,
-            permits: Semaphore::new(MAX_FORWARDED_QUERIES),
+            slots: Slots::new(MAX_FORWARDED_QUERIES),
+            pending: Pending::default(),
             cache: Mutex::default(),
         }
     }
@@ -129,8 +139,12 @@ impl Forwarder {
         self
     }
 
-    /// The resolvers for a query: those of the longest domain that its name is in.
     fn resolvers(&self, query: &Query) -> &[Resolver<Network>] {
+        self.domain_resolvers(query).unwrap_or(&self.resolvers)
+    }
+
+    /// The resolvers of the longest domain that a query's name is in.
+    fn domain_resolvers(&self, query: &Query) -> Option<&[Resolver<Network>]> {
         let name = query.text().unwrap_or_default();
         let contains = |domain: &str| {
             let before = name.strip_suffix(domain);
@@ -138,7 +152,7 @@ impl Forwarder {
         };
         let domains = self.domains.iter().filter(|(domain, _)| contains(domain));
         let longest = domains.max_by_key(|(domain, _)| domain.len());
-        longest.map_or(self.resolvers.as_slice(), |(_, resolvers)| resolvers.as_slice())
+        longest.map(|(_, resolvers)| resolvers.as_slice())
     }
 
     /// Whether there is a resolver for this query.
@@ -153,18 +167,48 @@ impl Forwarder {
         Some(response)
     }
 
-    /// Queries the resolvers. `permits` are the client's. `None`: no resolver has answered.
-    pub(crate) async fn ask(&self, query: &Query, permits: &Semaphore) -> Option<Vec<u8>> {
-        let turn = async { (permits.acquire().await, self.permits.acquire().await) };
-        let _turn = timeout(TIMEOUT, turn).await.ok()?;
-        let outcome = failover::ask(self.resolvers(query), query).await?;
-        if outcome.may_be_cached
-            && let Some(key) = query.cache_key()
-        {
-            self.cache.lock().put(key, &outcome.response, Instant::now());
-        }
-        Some(outcome.response)
+    /// Queries the resolvers. `client` has the client's slots. `None`: no resolver has responded, and
+    /// there is no earlier response.
+    pub(crate) async fn ask(
+        self: &Arc<Self>,
+        query: &Query,
+        client: &Arc<Slots>,
+    ) -> Option<Vec<u8>> {
+        let mut response = self.fresh_or_stale(query, client).await?;
+        relayed::adopt(&mut response, query);
+        Some(response)
     }
+
+    async fn fresh_or_stale(
+        self: &Arc<Self>,
+        query: &Query,
+        client: &Arc<Slots>,
+    ) -> Option<Vec<u8>> {
+        let lookup = self.look_up(query, client);
+        let Some(key) = query.cache_key() else { return lookup.await };
+        let stale = self.cache.lock().stale(&key, Instant::now());
+        let Some(stale) = stale else { return lookup.await };
+        let patience = if stale.has_failed { STALE_AGAIN_AFTER } else { STALE_AFTER };
+        if let Ok(Some(response)) = timeout(patience, lookup).await
+            && !is_failure(&response)
+        {
+            return Some(response);
+        }
+        if !stale.has_failed {
+            tracing::debug!(
+                name = query.text(),
+                "no resolver answers, so an expired answer is used"
+            );
+            self.cache.lock().note_failure(&key, Instant::now());
+        }
+        Some(stale.response)
+    }
+}
+
+/// A router that has lost its line says so with one of these codes.
+fn is_failure(response: &[u8]) -> bool {
+    let code = relayed::header(response).map(|header| header.response_code);
+    matches!(code, Some(ResponseCode::ServFail | ResponseCode::Refused))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@
 //! - two for each name server: one accepts connections, and hickory's receives datagrams;
 //! - one for each datagram, which answers without waiting;
 //! - one for each query over UDP that is forwarded;
+//! - one for each lookup at the resolvers, which its queries share, and which ends within seconds;
 //! - one for each resolver that is down, which probes it until its [`Forwarder`] is dropped;
 //! - one for each TCP connection, with all its queries.
 //!
@@ -29,6 +30,7 @@ mod query;
 mod relayed;
 mod response;
 mod server;
+mod slots;
 mod table;
 mod zone;
 

@@ -2,8 +2,8 @@
 use crate::{name, response};
 use hickory_proto::{
     op::{self, Edns, Header, HeaderCounts, MessageType, Metadata, OpCode},
-    rr::{DNSClass, Name, RecordType},
-    serialize::binary::EncodedSize as _,
+    rr::{DNSClass, Name, RecordType, rdata::opt::EdnsCode},
+    serialize::binary::{BinDecodable as _, EncodedSize as _},
 };
 use hickory_server::{net::xfer::Protocol, server::Request};
 use shoal_maps::OPT_LENGTH;
@@ -134,6 +134,22 @@ impl Query {
         let opt = self.edns.as_ref().map(response::encoded).unwrap_or_default();
         self.message = [&header, self.question(), &opt].concat();
         self
+    }
+
+    /// The same query without a client's cookie, if nothing else follows its question. A cookie is
+    /// meant for the next server only (RFC 7873), and would keep the response from being shared.
+    pub(crate) fn without_cookie(self) -> Query {
+        let is_cookie = |edns: &Edns| matches!(edns.options().as_ref(), [(EdnsCode::Cookie, _)]);
+        let has_one_record = |Header { counts, .. }: Header| {
+            [counts.answers, counts.authorities, counts.additionals] == [0, 0, 1]
+        };
+        if self.edns.as_ref().is_some_and(is_cookie)
+            && Header::from_bytes(&self.message).is_ok_and(has_one_record)
+        {
+            self.bare()
+        } else {
+            self
+        }
     }
 
     /// The same question with the id 0, no flags, and EDNS without options. It is asked over TCP,

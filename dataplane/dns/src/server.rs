@@ -10,6 +10,7 @@ use crate::{
     query::{MIN_UDP, Query},
     relayed,
     response::{Explanation, Response},
+    slots::Slots,
     table::{NameChange, NameTable, TASK_TTL},
     zone::{PublicZone, ZoneChange},
 };
@@ -26,7 +27,6 @@ use std::{
     },
     time::Instant,
 };
-use tokio::sync::Semaphore;
 use tokio_util::sync::DropGuard;
 
 /// Address of the name server in every container, as in Docker.
@@ -229,7 +229,7 @@ pub struct NameServer {
     upstream: Upstream,
     recorder: Recorder,
     /// For the container's queries to resolvers.
-    permits: Semaphore,
+    slots: Arc<Slots>,
     /// `None`: the kernel answers none of its queries.
     in_kernel: Option<KernelServer>,
 }
@@ -264,7 +264,7 @@ impl NameServer {
             task: String::new(),
             upstream: Upstream::Node,
             recorder: Recorder::default(),
-            permits: Semaphore::new(MAX_CONTAINER_QUERIES),
+            slots: Slots::new(MAX_CONTAINER_QUERIES),
             in_kernel: None,
         }
     }
@@ -378,6 +378,7 @@ impl Responder for NameServer {
             return Outcome::Response(response);
         }
         drop(table);
+        let query = query.without_cookie();
         let forwarder = self.forwarder().filter(|forwarder| forwarder.has_resolver(&query));
         if let Some(forwarder) = forwarder {
             let query = match self.state.policies.check(&self.task, query) {
@@ -414,7 +415,7 @@ impl Responder for NameServer {
     async fn forward(&self, query: &Query) -> Vec<u8> {
         let began = Instant::now();
         if let Some(forwarder) = self.forwarder()
-            && let Some(response) = forwarder.ask(query, &self.permits).await
+            && let Some(response) = forwarder.ask(query, &self.slots).await
         {
             return self.deliver(query, response, began);
         }

@@ -1,6 +1,6 @@
 //! Queries over UDP, which hickory's server receives and reads.
 use super::{ERROR_PAUSE, Outcome, Responder, Tasks};
-use crate::{query::MAX_UDP_QUERY, response::Response};
+use crate::{query::MAX_UDP_QUERY, response::Response, slots::Slots};
 use hickory_proto::op::{Header, HeaderCounts, Metadata, ResponseCode};
 use hickory_server::{
     Server,
@@ -13,10 +13,10 @@ use std::{
     net::{SocketAddr, UdpSocket},
     sync::Arc,
 };
-use tokio::{sync::Semaphore, time::sleep};
+use tokio::time::sleep;
 
 /// Maximum number of forwarded queries of one server, with those that wait for their turn. A
-/// further one is answered SERVFAIL.
+/// further one displaces the oldest, which is answered SERVFAIL.
 const MAX_WAITING: usize = 1_024;
 /// Length of UDP's header, bytes (RFC 768).
 const UDP_HEADER: u32 = 8;
@@ -37,7 +37,7 @@ pub(super) fn serve<R: Responder>(
     let socket = Arc::new(socket);
     let duplicate = |socket: &UdpSocket| tokio::net::UdpSocket::from_std(socket.try_clone()?);
     let mut receiving = Ok(duplicate(&socket)?);
-    let waiting = Arc::new(Semaphore::new(MAX_WAITING));
+    let waiting = Slots::new(MAX_WAITING);
     let mut server =
         Server::new(Handler { responder, socket: Arc::clone(&socket), waiting, tasks });
     Ok(async move {
@@ -61,8 +61,8 @@ struct Handler<R> {
     /// Responses are sent here, and not by hickory's [`ResponseHandler`]. That takes no bytes, and
     /// sends nothing after its server has left the socket to another process.
     socket: Arc<UdpSocket>,
-    /// A permit for each forwarded query.
-    waiting: Arc<Semaphore>,
+    /// A slot for each forwarded query.
+    waiting: Arc<Slots>,
     tasks: Tasks,
 }
 
@@ -77,23 +77,19 @@ impl<R: Responder> RequestHandler for Handler<R> {
         let client = request.src();
         match self.responder.answer(request) {
             Outcome::Response(response) => send(&self.socket, &response, client),
-            Outcome::Forward(query) => match Arc::clone(&self.waiting).try_acquire_owned() {
-                Ok(permit) => {
-                    let (responder, socket) =
-                        (Arc::clone(&self.responder), Arc::clone(&self.socket));
-                    self.tasks.spawn(async move {
-                        send(&socket, &responder.forward(&query).await, client);
-                        drop(permit);
-                    });
-                }
-                Err(_) => {
-                    send(
-                        &self.socket,
-                        &Response::new(&query).finish(ResponseCode::ServFail),
-                        client,
-                    );
-                }
-            },
+            Outcome::Forward(query) => {
+                let slot = self.waiting.take_now();
+                let responder = Arc::clone(&self.responder);
+                let socket = Arc::clone(&self.socket);
+                self.tasks.spawn(async move {
+                    let response = tokio::select! {
+                        biased;
+                        response = responder.forward(&query) => response,
+                        () = slot.displaced() => Response::new(&query).finish(ResponseCode::ServFail),
+                    };
+                    send(&socket, &response, client);
+                });
+            }
         }
         // hickory's server makes no use of the result.
         let metadata = Metadata::response_from_request(&request.metadata);

@@ -51,3 +51,12 @@ fn a_response_to_options_is_not_cached() {
     let with_cookie = [&plain[..plain.len() - 1], &[12], &cookie].concat();
     assert_eq!(read(&with_cookie).cache_key(), None);
 }
+
+#[test]
+fn a_cookie_is_removed_but_other_options_stay() {
+    let plain = message("web.", Some(1_232));
+    let with = |option: [u8; 12]| read(&[&plain[..plain.len() - 1], &[12], &option].concat());
+    assert_eq!(with([0, 10, 0, 8, 1, 2, 3, 4, 5, 6, 7, 8]).without_cookie().message(), plain);
+    let client_subnet = with([0, 8, 0, 8, 0, 1, 32, 0, 192, 0, 2, 1]);
+    assert_eq!(client_subnet.clone().without_cookie().message(), client_subnet.message());
+}

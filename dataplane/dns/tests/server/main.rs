@@ -9,3 +9,4 @@ mod fixture;
 mod forwarding;
 mod outside;
 mod policies;
+mod trouble;
