@@ -22,6 +22,8 @@ const LOCALHOST: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6
 pub(crate) enum Found<'t> {
     /// The name's addresses of both families. It has no other records.
     Addresses { addresses: &'t [IpAddr], ttl: u32 },
+    /// The same for a name that only a wildcard alias matches.
+    Wildcard { addresses: &'t [IpAddr], ttl: u32 },
     /// The name of an address.
     Pointer(Name),
     /// Where a service listens.
@@ -45,7 +47,11 @@ impl<'t> Found<'t> {
         if name == "localhost" || name.ends_with(".localhost") {
             return Some(Found::Addresses { addresses: &LOCALHOST, ttl: VIP_TTL });
         }
-        if let Some((addresses, ttl)) = table.find(networks, name) {
+        // A service may be called `com`. Without these records no name in that domain validates.
+        if !name.contains('.') && matches!(query.kind(), RecordType::DS | RecordType::DNSKEY) {
+            return None;
+        }
+        if let Some((addresses, ttl)) = table.find_exact(networks, name) {
             return Some(Found::Addresses { addresses, ttl });
         }
         if let Some((all, ttl)) = table.locations(networks, name) {
@@ -53,6 +59,16 @@ impl<'t> Found<'t> {
                 true => Found::Nothing,
                 false => Found::Locations { all, ttl },
             });
+        }
+        if let Some((addresses, ttl)) = table.find_by_wildcard(networks, name) {
+            return Some(Found::Wildcard { addresses, ttl });
+        }
+        if table.is_derived(networks, name) {
+            // `_tcp.web` exists, since SRV records are below it (RFC 8020).
+            if name.starts_with("_tcp.") || name.starts_with("_udp.") {
+                return Some(Found::Addresses { addresses: &[], ttl: TASK_TTL });
+            }
+            return Some(Found::Nothing);
         }
         let address = name::address_in(query.name())?;
         let name = match address.is_loopback() {
@@ -69,7 +85,7 @@ impl<'t> Found<'t> {
     /// clients use only that.
     pub(crate) fn write(&self, query: &Query, mut response: Response<'_>) -> Vec<u8> {
         match self {
-            Found::Addresses { addresses, ttl } => {
+            Found::Addresses { addresses, ttl } | Found::Wildcard { addresses, ttl } => {
                 let wanted = |address: &&IpAddr| match query.kind() {
                     RecordType::A => address.is_ipv4(),
                     RecordType::AAAA => address.is_ipv6(),

@@ -155,6 +155,11 @@ impl Forwarder {
         longest.map(|(_, resolvers)| resolvers.as_slice())
     }
 
+    /// Whether a query's name is in a domain with resolvers of its own.
+    pub(crate) fn has_domain_resolver(&self, query: &Query) -> bool {
+        self.domain_resolvers(query).is_some()
+    }
+
     /// Whether there is a resolver for this query.
     pub(crate) fn has_resolver(&self, query: &Query) -> bool {
         !self.resolvers(query).is_empty()

@@ -29,6 +29,7 @@ mod ports;
 mod query;
 mod relayed;
 mod response;
+mod searches;
 mod server;
 mod slots;
 mod table;
@@ -46,5 +47,5 @@ pub use server::{
     NAME_SERVER, NAME_SERVER_SOCKET, NameServer, NameServerError, NameServerHandle,
     NameServerState, QueryCounts,
 };
-pub use table::{NameChange, NameTable, Scope, ServiceNames, TASK_TTL, VIP_TTL};
+pub use table::{NameChange, NameTable, Scope, ServiceNames, TASK_TTL, VIP_TTL, is_wildcard};
 pub use zone::{PublicZone, ZoneChange, serve_public};

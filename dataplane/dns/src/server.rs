@@ -10,13 +10,14 @@ use crate::{
     query::{MIN_UDP, Query},
     relayed,
     response::{Explanation, Response},
+    searches::Searches,
     slots::Slots,
-    table::{NameChange, NameTable, TASK_TTL},
+    table::{NameChange, NameTable, TASK_TTL, VIP_TTL, is_asked_by_grpc},
     zone::{PublicZone, ZoneChange},
 };
 use hickory_proto::{op::ResponseCode, rr::RecordType};
 use hickory_server::{net::xfer::Protocol, server::Request};
-use parking_lot::{RwLock, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use shoal_lb::{AnswerMaps, LbError};
 use std::{
     io,
@@ -230,6 +231,7 @@ pub struct NameServer {
     recorder: Recorder,
     /// For the container's queries to resolvers.
     slots: Arc<Slots>,
+    searches: Mutex<Searches>,
     /// `None`: the kernel answers none of its queries.
     in_kernel: Option<KernelServer>,
 }
@@ -265,6 +267,7 @@ impl NameServer {
             upstream: Upstream::Node,
             recorder: Recorder::default(),
             slots: Slots::new(MAX_CONTAINER_QUERIES),
+            searches: Mutex::default(),
             in_kernel: None,
         }
     }
@@ -333,14 +336,34 @@ impl NameServer {
             return refusal(query, reason);
         }
         self.record(query, result_of(&response), began);
-        if relayed::header(&response).is_some_and(|header| header.counts.answers == 0)
+        if let Some(header) = relayed::header(&response)
             && let Some(name) = query.text()
             && self.state.table.read().names.may_have(&self.networks, name)
         {
-            // The client must not remember for hours that a service does not exist.
-            relayed::map_ttls(&mut response, |ttl| ttl.min(TASK_TTL));
+            // The client must not remember for hours that a service does not exist, or an outside
+            // address for its name.
+            let longest = if header.counts.answers == 0 { TASK_TTL } else { VIP_TTL };
+            relayed::map_ttls(&mut response, |ttl| ttl.min(longest));
         }
         relayed::shorten(response, query)
+    }
+
+    /// Whether a name that the table lacks is still the cluster's, so that no resolver is asked.
+    fn is_missing_in_cluster(&self, table: &NameTable, query: &Query, now: Instant) -> bool {
+        let Some(name) = query.text() else { return false };
+        if is_asked_by_grpc(name) && self.searches.lock().is_continued_by(name, now) {
+            tracing::trace!(name, "denied a search domain after a name of the cluster");
+            return true;
+        }
+        if !table.is_in_private_domain(&self.networks, name) {
+            return false;
+        }
+        // A resolver that the user has chosen may serve a domain with the network's name.
+        match &self.upstream {
+            Upstream::Node => !self.state.forwarder.read().has_domain_resolver(query),
+            Upstream::Own(_) => false,
+            Upstream::Nothing => true,
+        }
     }
 
     /// Stores what was found for a query in the kernel, which then answers the next such query. Not
@@ -350,7 +373,9 @@ impl NameServer {
             && query.is_plain()
             && response.len() <= MIN_UDP
             && relayed::header(response).is_some_and(|header| !header.truncation);
+        // A wildcard matches any number of names, which would displace the other answers.
         if is_plain
+            && !matches!(found, Found::Wildcard { .. })
             && let Some(server) = &self.in_kernel
             && let Some(kernel) = &self.state.kernel
         {
@@ -373,9 +398,18 @@ impl Responder for NameServer {
         if let Some(found) = Found::look_up(&table.names, &self.networks, &query) {
             self.state.answered.fetch_add(1, Relaxed);
             let response = found.write(&query, Response::new(&query));
-            self.store_in_kernel(table.number, &query, &found, &response);
+            match query.text().filter(|name| found == Found::Nothing && is_asked_by_grpc(name)) {
+                // The kernel must not answer, since each such query begins a search.
+                Some(name) => self.searches.lock().begin(name, began),
+                None => self.store_in_kernel(table.number, &query, &found, &response),
+            }
             self.record(&query, result_of(&response), began);
             return Outcome::Response(response);
+        }
+        if self.is_missing_in_cluster(&table.names, &query, began) {
+            self.state.answered.fetch_add(1, Relaxed);
+            self.record(&query, LookupResult::NotFound, began);
+            return Outcome::Response(Found::Nothing.write(&query, Response::new(&query)));
         }
         drop(table);
         let query = query.without_cookie();

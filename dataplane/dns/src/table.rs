@@ -1,9 +1,13 @@
 //! The name table: names and addresses of each network. Pure.
 mod change;
+mod derived;
 mod scope;
+mod wildcard;
 
 pub use change::NameChange;
+pub(crate) use derived::is_asked_by_grpc;
 pub use scope::Scope;
+pub use wildcard::is_wildcard;
 
 use crate::{
     name::{from_text, search_domain},
@@ -17,8 +21,10 @@ use std::{
     net::IpAddr,
 };
 
-/// TTL of a VIP's answer, seconds (Docker's). A VIP lives as long as its service.
-pub const VIP_TTL: u32 = 600;
+/// TTL of a VIP's answer, seconds, and the longest of any answer about the cluster. A service can
+/// lose its VIP at any time, and the leader reuses a freed address on the assumption that this is
+/// at most 10 s.
+pub const VIP_TTL: u32 = 5;
 /// TTL of an answer with task addresses, seconds. Tasks start and end at any time. With Docker's
 /// 600 s clients would cache the addresses of ended tasks.
 pub const TASK_TTL: u32 = 1;
@@ -53,6 +59,13 @@ struct Entry {
     /// Only of services and their aliases.
     #[serde(default)]
     ports: PortRanges,
+}
+
+impl Entry {
+    /// A table from an earlier version has longer times.
+    fn ttl(&self) -> u32 {
+        self.ttl.min(VIP_TTL)
+    }
 }
 
 /// What a service has on one network. A single container counts as a service without a VIP.
@@ -126,10 +139,15 @@ impl NameTable {
     /// The addresses of a name and their TTL in seconds, for a container on `networks` (ids, in
     /// order of preference). `name` is in lower case and has no final dot.
     pub fn find(&self, networks: &[String], name: &str) -> Option<(&[IpAddr], u32)> {
+        self.find_exact(networks, name).or_else(|| self.find_by_wildcard(networks, name))
+    }
+
+    /// Like [`NameTable::find`], without wildcard aliases.
+    pub(crate) fn find_exact(&self, networks: &[String], name: &str) -> Option<(&[IpAddr], u32)> {
         let scoped = self.scoped_entry(scope::TASK, networks, name);
         let scoped = scoped.or_else(|| self.scoped_entry(scope::STACK, networks, name));
         let (_, entry) = scoped.or_else(|| self.entry(networks, name))?;
-        Some((entry.addresses.as_slice(), entry.ttl))
+        Some((entry.addresses.as_slice(), entry.ttl()))
     }
 
     /// The hosts and ports of a service's name such as `_http._tcp.web` (RFC 2782), and their TTL
@@ -159,7 +177,7 @@ impl NameTable {
                 addresses,
             })
         });
-        Some((all.collect(), entry.ttl))
+        Some((all.collect(), entry.ttl()))
     }
 
     fn entry(&self, networks: &[String], name: &str) -> Option<(&NetworkNames, &Entry)> {
@@ -182,6 +200,8 @@ impl NameTable {
 
     /// Whether a later table may have this name.
     pub(crate) fn may_have(&self, networks: &[String], name: &str) -> bool {
+        let name = derived::base_of(name);
+        let name = name.strip_prefix("tasks.").unwrap_or(name);
         let is_short = !name.is_empty() && !name.contains('.');
         is_short || self.on(networks).any(|n| n.local_part(name).is_some())
     }

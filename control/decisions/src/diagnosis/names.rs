@@ -57,6 +57,10 @@ fn names(state: &State) -> BTreeMap<String, BTreeMap<&str, Owners<'_>>> {
         let stack = stack_in(service.spec.labels.as_ref());
         for frontend in frontends(state, &service.spec) {
             for name in frontend.names {
+                // A stack's wildcard alias never reaches another stack.
+                if stack.is_some() && name.starts_with("*.") {
+                    continue;
+                }
                 // Nodes keep the full name of a stack's service for that stack.
                 let owner = state.service_with_dns_name(&name);
                 let owner = owner.and_then(|owner| stack_in(owner.spec.labels.as_ref()));
@@ -96,7 +100,7 @@ mod tests {
         world.service(name, 1, networks, |spec| {
             spec.labels = Some([("com.docker.stack.namespace".into(), stack.into())].into());
             for at in spec.task_template.as_mut().unwrap().networks.iter_mut().flatten() {
-                at.aliases = Some(vec![short.into()]);
+                at.aliases = Some(vec![short.into(), "*.site.test".into()]);
             }
         });
     }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 /// How the ids of scopes begin. The id of a network never does.
 pub(super) const TASK: &str = "task:";
 pub(super) const STACK: &str = "stack:";
+const NO_STACK: &str = "no-stack:";
 
 /// A group of containers with names of their own. A container is in a scope if the scope's id is in
 /// its list of networks. It finds the scope's names only on its own networks.
@@ -15,6 +16,9 @@ pub enum Scope<'a> {
     Task(&'a str),
     /// The tasks of the stack with this name.
     Stack(&'a str),
+    /// The containers that are in no stack's scope. They need not list this one, and find only its
+    /// wildcard aliases.
+    NoStack,
 }
 
 impl Scope<'_> {
@@ -23,6 +27,7 @@ impl Scope<'_> {
         match self {
             Scope::Task(id) => format!("{TASK}{id}"),
             Scope::Stack(name) => format!("{STACK}{}:{name}", name.len()),
+            Scope::NoStack => NO_STACK.to_owned(),
         }
     }
 }
@@ -65,6 +70,11 @@ impl NameTable {
     }
 }
 
-fn key(scope: &str, name: &str) -> String {
+/// The id of the scope whose wildcard aliases a container finds.
+pub(super) fn of_wildcards(networks: &[String]) -> &str {
+    networks.iter().find(|id| id.starts_with(STACK)).map_or(NO_STACK, String::as_str)
+}
+
+pub(super) fn key(scope: &str, name: &str) -> String {
     [scope, name].join("/")
 }

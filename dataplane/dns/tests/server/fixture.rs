@@ -33,6 +33,18 @@ pub(crate) fn names(name: &str, vip: [u8; 4], tasks: u8, ports: &[NamedPort]) ->
     table
 }
 
+/// Services with their aliases on a network with this name. Their VIPs are 10.0.9.1 and the next ones.
+pub(crate) fn services(network: &str, all: &[(&str, &[&str])]) -> NameTable {
+    let owned = |aliases: &[&str]| Vec::from_iter(aliases.iter().map(|alias| (*alias).to_owned()));
+    let aliases = Vec::from_iter(all.iter().map(|(_, aliases)| owned(aliases)));
+    let services = all.iter().zip(&aliases).zip(1..).map(|(((name, _), aliases), host)| {
+        ServiceNames { name, aliases, vips: vec![[10, 0, 9, host].into()], ..Default::default() }
+    });
+    let mut table = NameTable::default();
+    table.add_network(NETWORK, network, Vec::new(), services);
+    table
+}
+
 pub(crate) fn tcp_port(name: &str, port: u16) -> NamedPort {
     NamedPort { name: name.into(), protocol: 6, port }
 }

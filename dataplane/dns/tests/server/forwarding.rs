@@ -9,7 +9,7 @@ use hickory_proto::{
         rdata::{SOA, TXT, opt::EdnsCode},
     },
 };
-use shoal_dns::{DomainResolver, Forwarder, MAX_CONTAINER_QUERIES, NameServerState};
+use shoal_dns::{DomainResolver, Forwarder, MAX_CONTAINER_QUERIES, NameServerState, VIP_TTL};
 use shoal_test_support::timing;
 use std::{
     net::IpAddr,
@@ -233,6 +233,27 @@ async fn a_client_forgets_at_once_that_a_service_did_not_exist() {
     for _ in 0..2 {
         assert_eq!(lifetime("new.").await, 1);
         assert_eq!(lifetime("new.app.").await, 1);
+        assert_eq!(lifetime("tasks.new.").await, 1);
+        assert_eq!(lifetime("_http._tcp.tasks.new.").await, 1);
         assert!(lifetime("no.example.").await > 86_000);
     }
+}
+
+#[tokio::test]
+async fn no_answer_for_a_name_that_a_service_has_or_may_get_lasts_longer_than_ten_seconds() {
+    let resolver = Resolver::with([192, 0, 2, 7]);
+    let saved = serde_json::to_string(&web(1)).unwrap();
+    let of_earlier_version = saved.replace(&format!(r#""ttl":{VIP_TTL}"#), r#""ttl":600"#);
+    assert_ne!(of_earlier_version, saved);
+    let served = Served::new(serde_json::from_str(&of_earlier_version).unwrap(), &[&resolver]);
+    let lifetime = async |name: &str, kind| {
+        let response = served.ask(name, kind).await;
+        response.answers.iter().chain(&response.authorities).map(|record| record.ttl).max().unwrap()
+    };
+    for name in ["web.", "tasks.web.", "_80._tcp.web.", "new.", "tasks.new.", "new.app."] {
+        for kind in [RecordType::A, RecordType::AAAA, RecordType::SRV] {
+            assert!(lifetime(name, kind).await <= 10, "{name} {kind}");
+        }
+    }
+    assert_eq!(lifetime("www.example.", RecordType::A).await, 300);
 }

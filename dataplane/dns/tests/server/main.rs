@@ -5,8 +5,10 @@
 mod answers;
 mod bounds;
 mod changes;
+mod derived;
 mod fixture;
 mod forwarding;
 mod outside;
 mod policies;
 mod trouble;
+mod wildcards;

@@ -27,7 +27,10 @@ const NETWORK: &str = "n";
 /// Id of the container, which has a link.
 const CONTAINER: &str = "c";
 /// Names of the cluster, and some that are not or that are too long for the kernel.
-const NAMES: [&str; 17] = [
+const NAMES: [&str; 20] = [
+    "a.shop.test",
+    "_dns.web",
+    "_tcp.web",
     "sql",
     "web",
     "web.app",
@@ -54,7 +57,7 @@ fn table(tasks: u8) -> NameTable {
     };
     let web = ServiceNames {
         name: "web",
-        aliases: &["www".into()],
+        aliases: &["www".into(), "*.shop.test".into()],
         vips: at(200 + tasks),
         tasks: (1..=tasks).map(|slot| (format!("web.{slot}.t{slot}"), at(slot))).collect(),
         ports: vec![NamedPort { name: "80".into(), protocol: 6, port: 80 }],
@@ -167,6 +170,10 @@ fn the_kernel_answers_as_the_name_server_does_and_only_while_there_is_one() {
         let counts = helped.counts();
         assert_eq!(counts.all, 2 * reference.counts().all);
         assert!(counts.in_kernel > counts.all / 4, "too few to compare: {counts:?}");
+
+        let by_wildcard = b"\0\0\x01\0\0\x01\0\0\0\0\0\0\x01a\x04shop\x04test\0\0\x01\0\x01";
+        (0..2).for_each(|_| _ = ask(&asking, by_wildcard).unwrap());
+        assert_eq!(helped.counts().in_kernel, counts.in_kernel, "wildcards take no room there");
 
         let known = b"\0\0\x01\0\0\x01\0\0\0\0\0\0\x03web\0\0\x01\0\x01";
         ask(&asking, known).unwrap();

@@ -2,6 +2,7 @@
 //!
 //! Managers cannot reject every alias that will be a full name later: `stack deploy` gives the service
 //! `shop_bank_db` the alias `bank_db`, perhaps long before the stack `bank` exists.
+use shoal_dns::is_wildcard;
 use shoal_model::{NodeTable, TableService};
 use std::collections::HashMap;
 
@@ -16,6 +17,10 @@ impl<'t> Owners<'t> {
 
     /// Whether callers outside a service's stack may find it by this further name on a network.
     pub(super) fn allows(&self, service: &TableService, network: &str, name: &str) -> bool {
+        // It could match the outside names that other stacks use.
+        if is_wildcard(name) && service.options.stack.is_some() {
+            return false;
+        }
         let mut owners = service_parts(name).into_iter().filter_map(|part| self.0.get(&part));
         owners.all(|owner| Self::shares(owner, service, network, name))
     }

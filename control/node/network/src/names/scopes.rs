@@ -1,7 +1,7 @@
 //! The names that a task finds before the common ones: its own, then those of its stack. Pure.
 use super::{added_names, both, host_names, names_on};
 use crate::tables::{Endpoints, is_starting_in_stack, offers_starting_tasks};
-use shoal_dns::{NameTable, Scope, ServiceNames};
+use shoal_dns::{NameTable, Scope, ServiceNames, is_wildcard};
 use shoal_model::{NodeTable, TableService, TableTask};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,6 +47,14 @@ fn add_stack(names: &mut NameTable, stack: &str, services: &[&TableService]) {
         let hosts = host_names(services.iter().copied(), network, |_, _| true);
         let hosts = hosts.into_iter().map(|(name, (_, addresses))| (name, addresses));
         names.add_scope(Scope::Stack(stack), network, named.chain(added), hosts);
+        // Containers outside stacks get the wildcard aliases by joining the stack's own network.
+        let at_home = services
+            .iter()
+            .filter(|service| service.options.stack_networks.iter().any(|own| own == network));
+        let at_home = at_home.filter_map(|service| names_on(network, service));
+        let with_wildcards =
+            at_home.filter(|own| own.aliases.iter().any(|alias| is_wildcard(alias)));
+        names.add_scope(Scope::NoStack, network, with_wildcards, []);
     }
 }
 

@@ -128,3 +128,35 @@ fn only_the_stacks_own_network_leads_to_starting_tasks_and_only_while_none_serve
     services[1].vips.clear();
     assert_eq!(ask(&services, "db"), "10.0.1.21");
 }
+
+#[test]
+fn a_stacks_wildcard_is_for_its_tasks_and_for_guests_of_its_network_but_never_for_other_stacks() {
+    let mut shop = service("shop_web", &["app", "shared"], 30, &[true]);
+    shop.vips.iter_mut().for_each(|vip| vip.aliases.push("*.shop.test".into()));
+    shop.tasks[0].host_names.push("*.bank.test".into());
+    let caller = |name: &str, network: &str, is_in_stack: bool| {
+        let mut caller = service(name, &[network], 10, &[true]);
+        if !is_in_stack {
+            caller.options = ServiceOptions::default();
+        }
+        caller
+    };
+    for (caller, expected) in [
+        (caller("shop_job", "app", true), "10.0.1.30"),
+        (caller("shop_job", "shared", true), "10.0.2.30"),
+        (caller("bank_job", "app", true), ""),
+        (caller("bank_job", "shared", true), ""),
+        (caller("my_tool", "app", false), "10.0.1.30"),
+        (caller("my_tool", "shared", false), ""),
+    ] {
+        let name = caller.name.clone();
+        let services = [caller, shop.clone()];
+        assert_eq!(ask(&services, "a.shop.test"), expected, "{name}");
+        if name != "shop_job" {
+            assert_eq!(ask(&services, "www.bank.test"), "", "{name}");
+        }
+    }
+    shop.options = ServiceOptions::default();
+    let services = [caller("bank_job", "shared", true), shop];
+    assert_eq!(ask(&services, "a.shop.test"), "10.0.2.30", "outside stacks it is for all");
+}

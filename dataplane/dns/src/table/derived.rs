@@ -1,0 +1,44 @@
+//! Names that the table lacks, and that no resolver can know either. Pure.
+use super::NameTable;
+
+/// What gRPC puts before a target's name. It looks these up by itself, and its first call waits.
+const GRPC_PREFIXES: [&str; 2] = ["_grpc_config.", "_grpclb._tcp."];
+
+/// Whether gRPC derives this name from that of a target.
+pub(crate) fn is_asked_by_grpc(name: &str) -> bool {
+    GRPC_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// The name without its leading labels that begin with an underscore: `api` of `_443._https.api`.
+/// No host has such a label (RFC 8552).
+pub(super) fn base_of(mut name: &str) -> &str {
+    while name.starts_with('_')
+        && let Some((_, rest)) = name.split_once('.')
+    {
+        name = rest;
+    }
+    name
+}
+
+impl NameTable {
+    /// Whether a client has derived this name from a name of the cluster.
+    pub(crate) fn is_derived(&self, networks: &[String], name: &str) -> bool {
+        let base = base_of(name);
+        if base == name || self.find(networks, base).is_none() {
+            return false;
+        }
+        let local = self.on(networks).find_map(|network| network.local_part(base)).unwrap_or(base);
+        // An alias with dots may be a public domain, whose `_dmarc` or `_acme-challenge` is outside.
+        let may_be_public = local.strip_prefix("tasks.").unwrap_or(local).contains('.');
+        is_asked_by_grpc(name) || !may_be_public
+    }
+
+    /// Whether the name ends with that of a network such as `shop_default`, which unlike `app` cannot
+    /// be a public domain.
+    pub(crate) fn is_in_private_domain(&self, networks: &[String], name: &str) -> bool {
+        let Some((_, top)) = name.rsplit_once('.') else { return false };
+        // Only top-level domains in other scripts have dashes (RFC 5890, section 2.3.2.1).
+        let is_private = top.contains(['_', '-']) && !top.starts_with("xn--");
+        is_private && self.on(networks).any(|network| network.local_part(name).is_some())
+    }
+}
