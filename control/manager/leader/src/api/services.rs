@@ -224,6 +224,7 @@ fn check_against_others(
     shoal_decisions::check_policy_gaps(state, id, spec)
         .map_err(|gap| invalid(format!("{gap}: {}", shoal_decisions::PolicyGap::REMEDY)))?;
     validate::fixed_addresses(state, id, spec)?;
+    validate::wildcards(state, id, spec)?;
     check_canary(state, id, spec)?;
     shoal_decisions::check_schedule(state, spec, clock::now()).map_err(invalid)?;
     shoal_decisions::standby::check_labels(state, spec).map_err(invalid)?;

@@ -23,12 +23,14 @@ mod requests;
 mod resources;
 mod sharing;
 mod size;
+mod wildcards;
 
 pub(crate) use balancing::balancing;
 pub(crate) use egress::egress_policy;
 pub(crate) use fixed_addresses::fixed_addresses;
 pub(crate) use network::network;
 pub(crate) use size::size;
+pub(crate) use wildcards::wildcards;
 
 /// Maximum number of replicas of one service.
 const MAX_REPLICAS: i64 = shoal_model::MAX_REPLICAS as i64;
