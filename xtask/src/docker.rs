@@ -172,11 +172,15 @@ pub(crate) fn alertmanager() -> Option<PathBuf> {
     Some(program)
 }
 
+/// What Debian's HAProxy needs beyond a base system.
+const HAPROXY_LIBRARIES: [&str; 2] = ["liblua5.3-0", "libopentracing-c-wrapper0"];
+
 /// Gets the clients and peers of `bench http` and `bench mesh`, but for Traefik. nginx and HAProxy are
 /// only unpacked, as their packages would start servers.
 pub(crate) fn http_peers() -> anyhow::Result<()> {
-    let installed = ["wrk", "nghttp2-client", "liblua5.3-0", "libopentracing-c-wrapper0"];
-    packages::install(&installed.map(|name| Package::new(name, "for the HTTP proxy's benchmark")))?;
+    let installed = ["wrk", "nghttp2-client"].into_iter().chain(HAPROXY_LIBRARIES);
+    let installed = installed.map(|name| Package::new(name, "for the HTTP proxy's benchmark"));
+    packages::install(&Vec::from_iter(installed))?;
     for package in ["nginx", "haproxy"] {
         if !peers_directory().join("usr/sbin").join(package).is_file() {
             println!("Unpacking Debian's {package} under target/, to compare with: not installed.");
@@ -204,6 +208,20 @@ pub(crate) fn nginx() -> Option<PathBuf> {
         eprintln!("nginx is not available: {error:#}");
     }
     program.is_file().then_some(program)
+}
+
+/// Debian's HAProxy, whose resolver a test uses. It is only unpacked, and its libraries are installed.
+pub(crate) fn haproxy() -> Option<PathBuf> {
+    let program = peers_directory().join("usr/sbin/haproxy");
+    let provide = || {
+        packages::install(&HAPROXY_LIBRARIES.map(|name| Package::new(name, "for HAProxy")))?;
+        if !program.is_file() {
+            packages::unpack("haproxy", &peers_directory())?;
+        }
+        anyhow::Ok(())
+    };
+    provide().inspect_err(|error| eprintln!("HAProxy is not available: {error:#}")).ok()?;
+    Some(program)
 }
 
 /// Chromium, in which a test opens the web page: the program in `PATH`, else Debian's, which is

@@ -1,7 +1,7 @@
 //! DNS names as seen by containers at 127.0.0.11.
 
 use crate::{
-    fixture::{MEMBERS, Scene, cluster, own_swarm, sh, sh_until},
+    fixture::{MEMBERS, Scene, cluster, own_swarm, sh, sh_fails, sh_until},
     upstream::Serving,
 };
 use anyhow::ensure;
@@ -179,4 +179,64 @@ fn running_containers_follow_the_hosts_resolvers_unless_they_have_edited_their_f
     node.start_daemon().unwrap();
     all_have("192.0.2.54");
     assert_eq!(sh(node, "shoal exec edited cat /etc/resolv.conf"), "nameserver 192.0.2.99");
+}
+
+#[test]
+fn a_wildcard_alias_serves_its_stack_and_no_other() {
+    let cluster = own_swarm(1);
+    let node = cluster.node(0);
+    let deploy = |stack: &str, aliases: &str| {
+        let file = format!(
+            "{{services: {{web: {{image: \"{WEB_IMAGE}\", networks: {{shared: {{aliases: [{aliases}]}}}}}}}}, \
+             networks: {{shared: {{external: true}}}}}}"
+        );
+        format!("echo '{file}' | shoal stack deploy -d --resolve-image never -c - {stack}")
+    };
+    sh(node, "shoal network create -d overlay shared");
+    sh_fails(node, &deploy("shop", r#""*.com""#), "top-level domain");
+    sh(node, &deploy("shop", r#""*.shop.test""#));
+    sh(node, &deploy("bank", "admin.shop.test"));
+    let task = |service| cluster.wait_for_tasks(service, 1, patiently()).unwrap().remove(0);
+    let vip = |service| BTreeSet::from([IpAddr::from(cluster.vip(service, "shared").unwrap())]);
+    let scene = Scene::on(&cluster);
+    let shop = task("shop_web");
+    let bank = task("bank_web");
+    wait_for("the names", patiently(), || {
+        ensure!(look_up(&scene, &shop, "a.b.shop.test") == vip("shop_web"));
+        ensure!(look_up(&scene, &shop, "admin.shop.test") == vip("bank_web"));
+        Ok(())
+    })
+    .unwrap();
+    assert_eq!(look_up(&scene, &bank, "a.b.shop.test"), BTreeSet::new());
+}
+
+#[test]
+fn series_of_lookups_end_with_their_service_or_container() {
+    let cluster = own_swarm(1);
+    let node = cluster.node(0);
+    let callers = ["gone-service", "gone-container", "staying"];
+    let asking = format!(
+        "--network app --init --entrypoint sh {WEB_IMAGE} -c 'nslookup nobody; sleep 1000'"
+    );
+    sh(node, "shoal network create -d overlay --attachable app");
+    sh(node, &format!("shoal run -d --name gone-container {asking}"));
+    for service in ["gone-service", "staying"] {
+        sh(node, &format!("shoal service create -d --no-resolve-image --name {service} {asking}"));
+    }
+    let wait_for_series = |expected: &[&str]| {
+        wait_for("the series", patiently(), || {
+            let metrics = node.metrics()?;
+            let has_series = |caller: &&str| {
+                metric_sum(&metrics, "shoal_dns_query_seconds_count", &[("service", caller)])
+                    .is_ok()
+            };
+            let found = Vec::from_iter(callers.into_iter().filter(has_series));
+            ensure!(found == expected, "{found:?}");
+            Ok(())
+        })
+        .unwrap();
+    };
+    wait_for_series(&callers);
+    sh(node, "shoal rm -f gone-container && shoal service rm gone-service");
+    wait_for_series(&["staying"]);
 }

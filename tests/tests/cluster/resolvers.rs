@@ -1,6 +1,10 @@
 //! Resolver libraries and tools of this machine, run in a container's network with the container's
 //! `resolv.conf`.
 
+mod libraries;
+mod life;
+mod proxies;
+
 use crate::{
     fixture::{Scene, cluster},
     upstream::Serving,
@@ -98,14 +102,18 @@ impl Place<'_> {
     }
 
     fn run(&self, command: &[&str]) -> anyhow::Result<Outcome> {
+        Outcome::of(&mut self.command(command)?)
+    }
+
+    fn command(&self, command: &[&str]) -> anyhow::Result<Command> {
         let conf = self.cluster.exec(&self.task, "cat /etc/resolv.conf")?.ok()?;
         let conf = self.file("conf", &format!("{conf}\n"));
         let order = self.file("order", "hosts: files dns\n");
-        let mut run = Command::new("nsenter");
-        run.args(["--target", &self.task.pid.to_string(), "--net", "--", "unshare", "--mount"]);
-        run.args(["--propagation", "private", "sh", "-c", SCRIPT]).args([conf, order]);
+        let mut run = self.task.command("unshare")?;
+        run.args(["--mount", "--propagation", "private", "sh", "-c", SCRIPT]).args([conf, order]);
         // For programs in Go: use Go's resolver instead of the C library's, and no proxy.
-        Outcome::of(run.args(command).env("GODEBUG", "netdns=go").env("NO_PROXY", "*"))
+        run.args(command).env("GODEBUG", "netdns=go").env("NO_PROXY", "*");
+        Ok(run)
     }
 
     /// The addresses in a program's output.
