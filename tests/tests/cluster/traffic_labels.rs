@@ -18,7 +18,8 @@ use std::{
 const COUNT: usize = 9;
 /// Serves its host name as the page, and has a file of that name. [`SLOW_PAGE`] takes half a second.
 const SERVER: &str = "mkdir /site; hostname >/site/index.html; touch /site/$(hostname); \
-    mkdir /site/cgi-bin; printf \"#!/bin/sh\\nsleep 0.5; echo; hostname\" >/site/cgi-bin/slow; \
+    mkdir /site/cgi-bin; printf \"#!/bin/sh\\nsleep 0.5; cat /crlf; hostname\" >/site/cgi-bin/slow; \
+    printf \"\\r\\n\" >/crlf; \
     chmod +x /site/cgi-bin/slow; httpd -p 80 -h /site; httpd -f -p 81 -h /site";
 const SLOW_PAGE: &str = "/cgi-bin/slow";
 const CONNECT_TIME: Duration = Duration::from_secs(1);
