@@ -6,8 +6,8 @@
 //! map [`CHOOSE_CALL`].
 use aya_ebpf::{macros::map, maps::PerCpuArray};
 use shoal_maps::{
-    Address, BACKEND_GROUP, Backend, BackendGroup, BackendKey, BackendStats, FULL_SHARE,
-    MAX_CATCH_UP, Vip, backend_seal, flow_hash,
+    Address, BACKEND_GROUP, Backend, BackendGroup, BackendKey, BackendStats, EjectedKey,
+    FULL_SHARE, MAX_CATCH_UP, Vip, backend_seal, flow_hash,
 };
 
 use crate::{
@@ -159,11 +159,20 @@ impl Load {
 /// time on a CPU.
 #[repr(C)]
 struct ChooseCall {
-    vip: Address,
+    key: ChooseKey,
     wanted: Wanted,
     keys: Keys,
     chosen: Backend,
 }
+
+/// Once the VIP is found, its key makes room for another, for which there is no stack.
+#[repr(C)]
+union ChooseKey {
+    vip: Address,
+    ejected: EjectedKey,
+}
+
+const _: () = assert!(size_of::<ChooseKey>() == size_of::<Address>());
 
 #[map]
 static CHOOSE_CALL: PerCpuArray<ChooseCall> = PerCpuArray::with_max_entries(1, 0);
@@ -174,7 +183,7 @@ pub(crate) fn choose_for_packet(vip: &Address, wanted: &Wanted) -> Option<&'stat
     let call = CHOOSE_CALL.get_ptr_mut(0)?;
     // SAFETY: this CPU's own entry, which no other program uses during this run.
     let call = unsafe { &mut *call };
-    call.vip = *vip;
+    call.key.vip = *vip;
     call.wanted = *wanted;
     if shoal_choose() == 0 {
         return None;
@@ -204,9 +213,14 @@ fn record_choice(backend: &Backend, wanted: &Wanted) {
 pub extern "C" fn shoal_choose() -> u64 {
     let Some(call) = CHOOSE_CALL.get_ptr_mut(0) else { return 0 };
     // SAFETY: as above.
-    let ChooseCall { vip, wanted, keys, chosen } = unsafe { &mut *call };
-    let Some(vip) = found!(VIPS, vip) else { return 0 };
-    match choose(vip, wanted, keys, pick_healthy) {
+    let ChooseCall { key, wanted, keys, chosen } = unsafe { &mut *call };
+    let Some(vip) = found!(VIPS, &key.vip) else { return 0 };
+    // SAFETY: both kinds of key are plain integers.
+    let ejected_key = unsafe { &mut key.ejected };
+    let chosen_one = choose(vip, wanted, keys, |vip, wanted, slots, key| {
+        pick_healthy(vip, wanted, slots, key, ejected_key)
+    });
+    match chosen_one {
         Some(of) => {
             *chosen = *of.backend;
             1
@@ -249,7 +263,7 @@ extern "C" fn shoal_pick_healthy(
     let port = (port as u16).to_ne_bytes();
     let wanted = Wanted { excluded: 0, client: 0, flow: 0, protocol, port, closed_subsets: 0 };
     let slots = Slots { first: (candidates >> 32) as u32, second: candidates as u32, next };
-    pick_healthy(vip, &wanted, &slots, &mut { Keys::EMPTY.backend })
+    pick_healthy(vip, &wanted, &slots, &mut { Keys::EMPTY.backend }, &mut EjectedKey::of_task(0))
 }
 
 /// Chooses the backend for a new connection. The default is the less loaded of two random ones
@@ -332,14 +346,20 @@ fn less_loaded(vip: &'static Vip, slots: Slots, key: &mut BackendKey) -> Option<
 /// excluded backend. Returns no pointer, because pointers that live through a loop exceed the
 /// verifier's limits.
 #[inline(always)]
-fn pick_healthy(vip: &'static Vip, wanted: &Wanted, slots: &Slots, key: &mut BackendKey) -> u64 {
+fn pick_healthy(
+    vip: &'static Vip,
+    wanted: &Wanted,
+    slots: &Slots,
+    key: &mut BackendKey,
+    ejected_key: &mut EjectedKey,
+) -> u64 {
     let worst = Load { open: WORST, total: 0 };
     let count = vip.count.max(1);
     let are_two = slots.first != slots.second;
     // A client with affinity keeps its task while that has any share.
     let lot =
         if vip.choice.affinity != 0 && !are_two { 0 } else { random::below(FULL_SHARE.into()) };
-    let mut best = Best { slot: 0, load: worst, lot: lot as u8 };
+    let mut best = Best { slot: 0, load: worst, lot: lot as u8, ejected_key };
     best.consider(vip, slots.first, wanted, EJECTED, are_two, key);
     best.consider(vip, slots.second, wanted, EJECTED, are_two, key);
     if best.load.open >= EJECTED {
@@ -351,16 +371,17 @@ fn pick_healthy(vip: &'static Vip, wanted: &Wanted, slots: &Slots, key: &mut Bac
 }
 
 /// The best backend found so far.
-struct Best {
+struct Best<'a> {
     /// Slot plus 1; 0: none.
     slot: u64,
     /// Its load, with the penalty for an ejected one.
     load: Load,
-    /// See [`health::is_avoided`].
+    /// See [`health::avoided`].
     lot: u8,
+    ejected_key: &'a mut EjectedKey,
 }
 
-impl Best {
+impl Best<'_> {
     /// Compares with the backend of a slot. If that backend is ejected, `ejected` is added to its
     /// open connections.
     #[inline(always)]
@@ -378,9 +399,9 @@ impl Best {
             return;
         };
         let mut load = Chosen::of(other).load(one_of_two);
-        if health::is_avoided(other.task, wanted.port, wanted.protocol, self.lot, one_of_two) {
-            load.open += ejected;
-        }
+        *self.ejected_key = EjectedKey::of_port(other.task, wanted.port);
+        let avoided = health::avoided(self.ejected_key, wanted.protocol, self.lot, one_of_two);
+        load.open += ejected * avoided as i64;
         if load.is_less_than(self.load) {
             self.slot = u64::from(slot) + 1;
             self.load = load;

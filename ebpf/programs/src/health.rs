@@ -47,29 +47,30 @@ pub(crate) enum Failure {
     Unanswered,
 }
 
-/// Whether a new connection should avoid the backend: its TCP port is ejected, or a verdict takes
-/// this turn from it.
+/// 1 if a new connection should avoid the backend: its TCP port is ejected, or a verdict takes this
+/// turn from it. Otherwise 0. It has few branches, because the verifier checks a caller's loop again
+/// for each of them. `key` names the port, and is changed, because the callers have no stack for another.
 #[inline(always)]
-pub(crate) fn is_avoided(
-    task: u64,
-    port: [u8; 2],
-    protocol: u8,
-    lot: u8,
-    compares_loads: bool,
-) -> bool {
-    let mut key = EjectedKey::of_port(task, port);
-    let now = now();
-    if protocol == TCP && found!(EJECTIONS, &key).is_some_and(|ejection| now < ejection.until) {
-        return true;
-    }
-    // The same key is changed, because the callers have no stack for another.
+pub(crate) fn avoided(key: &mut EjectedKey, protocol: u8, lot: u8, compares_loads: bool) -> u64 {
+    let ejected_until = found!(EJECTIONS, &*key).map_or(0, |ejection| ejection.until / 2);
+    let mut until = ejected_until * is_below((protocol ^ TCP).into(), 1);
     key.port = [0; 2];
     key.is_verdict = 1;
-    found!(EJECTIONS, &key).is_some_and(|verdict| {
-        now < verdict.until
-            && lot >= verdict.share
-            && (compares_loads || verdict.symptom != symptom::HASTY)
-    })
+    if let Some(verdict) = found!(EJECTIONS, &*key) {
+        let is_not_hasty = is_below(0, (verdict.symptom ^ symptom::HASTY).into());
+        let applies = (1 ^ is_below(lot.into(), verdict.share.into()))
+            & (u64::from(compares_loads) | is_not_hasty);
+        let later = verdict.until / 2 * applies;
+        until += later.wrapping_sub(until) * is_below(until, later);
+    }
+    // Halved, like the other times.
+    is_below(now() / 2, until)
+}
+
+/// 1 or 0, without a branch. Both numbers must be below 2⁶³.
+#[inline(always)]
+fn is_below(number: u64, bound: u64) -> u64 {
+    crate::opaque::opaque(number.wrapping_sub(bound) as usize) as u64 >> 63
 }
 
 /// Whether the task has stopped responding, so that its UDP flows should choose again.

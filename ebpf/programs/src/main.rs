@@ -61,6 +61,7 @@ mod maps;
 mod masquerade_ports;
 mod mss;
 mod no_endpoint;
+mod opaque;
 mod overlay;
 mod packet;
 mod ping;

@@ -9,7 +9,7 @@
 //! All nodes compute the same two choices. So a node that gets a connection from another one finds
 //! its task: if the first choice resets the connection, it tries the second ([`crate::strays`]).
 use shoal_maps::{
-    CANDIDATES, FULL_SHARE, IngressTask, PortCandidates, PortTasksKey, PublishedPort,
+    CANDIDATES, EjectedKey, FULL_SHARE, IngressTask, PortCandidates, PortTasksKey, PublishedPort,
     best_port_task, client_hash, mix, port_candidates,
 };
 
@@ -181,7 +181,7 @@ extern "C" fn shoal_port_task(service: u64, subset: u32, first: u32, count: u32,
     if of == service { best.into() } else { 0 }
 }
 
-/// `turn` has the further arguments of [`health::is_avoided`], from its lowest bits up.
+/// `turn` has the further arguments of [`health::avoided`], from its lowest bits up.
 #[unsafe(no_mangle)]
 #[inline(never)]
 extern "C" fn shoal_is_port_task_avoided(key: u64, turn: u64) -> u64 {
@@ -192,7 +192,7 @@ extern "C" fn shoal_is_port_task_avoided(key: u64, turn: u64) -> u64 {
     let port = (turn as u16).to_ne_bytes();
     let protocol = (turn >> 16) as u8;
     let lot = (turn >> 24) as u8;
-    health::is_avoided(task.task, port, protocol, lot, turn >> 32 != 0).into()
+    health::avoided(&mut EjectedKey::of_port(task.task, port), protocol, lot, turn >> 32 != 0)
 }
 
 /// The open connections of the task with this key.

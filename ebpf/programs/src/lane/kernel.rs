@@ -14,6 +14,7 @@ use shoal_maps::lane::{
     accept_in_word, count_in_period, word_of,
 };
 
+pub(crate) use crate::opaque::opaque;
 use crate::{
     DEMAND_WORDS, ETHERNET, LANE_DEMAND, LANE_LAST, LANE_ROUTES, LANE_SESSIONS, ip_header,
     work::Taken,
@@ -265,14 +266,6 @@ fn bounded(length: u32) -> Option<u32> {
     // SAFETY: the instruction changes this register only.
     unsafe { asm!("{0} += 1", inout(reg) below, options(nomem, nostack)) };
     Some(below as u32)
-}
-
-/// Hides from the compiler what it knows of a number, so that it keeps the checks that follow.
-#[inline(always)]
-pub(crate) fn opaque(mut number: usize) -> usize {
-    // SAFETY: the instruction changes nothing.
-    unsafe { asm!("{0} += 0", inout(reg) number, options(nomem, nostack)) };
-    number
 }
 
 /// Returns the former value. `at` must point into a map's entry.

@@ -10,6 +10,8 @@
 #![feature(asm_experimental_arch)]
 
 mod kernel;
+#[path = "../opaque.rs"]
+mod opaque;
 mod open;
 mod seal;
 mod work;
