@@ -73,7 +73,10 @@ pub(crate) fn task(
 /// them.
 #[inline(always)]
 fn choose(port: &PublishedPort, hash: u64, purpose: Purpose) -> u64 {
-    match shoal_port_choice(port, hash, purpose as u64) {
+    let PortCandidates { subset, first, count } = port_candidates(&port.subsets, hash);
+    let candidates = u64::from(first) << 32 | u64::from(subset) << 16 | u64::from(count);
+    let how = u64::from(port.ignores_load) << 8 | purpose as u64;
+    match shoal_port_choice(port.service, candidates, hash, turn(port, hash, purpose), how) {
         key if key & AVOIDED == 0 => key,
         key => further(port, hash, purpose, key & !AVOIDED),
     }
@@ -89,18 +92,60 @@ fn turn(port: &PublishedPort, hash: u64, purpose: Purpose) -> u64 {
         | (hash % u64::from(FULL_SHARE)) << 24
 }
 
-/// Returns the first or the second choice, or the first with [`AVOIDED`] if both are avoided.
+/// Returns any task that is not avoided, even of another subset, or else `own`.
+#[inline(never)]
+fn further(port: &PublishedPort, hash: u64, purpose: Purpose, own: u64) -> u64 {
+    for step in 1..=u64::from(EXTRA_CANDIDATES) {
+        let other_hash = mix(hash.wrapping_add(step));
+        let other = selected(port, other_hash);
+        if shoal_is_port_task_avoided(other, turn(port, hash, purpose)) == 0 {
+            return other;
+        }
+    }
+    own
+}
+
+/// The best task among the candidates of `hash`.
 #[inline(always)]
-fn first_or_second(port: &PublishedPort, hash: u64, purpose: Purpose) -> u64 {
-    let own = selected(port, hash, hash);
+fn selected(port: &PublishedPort, hash: u64) -> u64 {
+    let PortCandidates { subset, first, count } = port_candidates(&port.subsets, hash);
+    shoal_port_task(port.service, subset, first, count, hash)
+}
+
+// The following functions are global, so that the verifier checks each of them once.
+
+/// Returns the first or the second choice, or the first with [`AVOIDED`] if both are avoided.
+/// `candidates` has the fields of [`PortCandidates`], and `how` has the port's `ignores_load` above the
+/// [`Purpose`].
+#[unsafe(no_mangle)]
+#[inline(never)]
+extern "C" fn shoal_port_choice(
+    service: u64,
+    candidates: u64,
+    hash: u64,
+    turn: u64,
+    how: u64,
+) -> u64 {
+    let purpose = match how as u8 {
+        0 => Purpose::Connection,
+        1 => Purpose::Datagram,
+        2 => Purpose::Stray,
+        _ => Purpose::StrayAgain,
+    };
+    let ignores_load = how >> 8 != 0;
+    let best = |scored: u64| {
+        let subset = u32::from((candidates >> 16) as u16);
+        let count = u32::from(candidates as u16);
+        shoal_port_task(service, subset, (candidates >> 32) as u32, count, scored)
+    };
+    let own = best(hash);
     if purpose == Purpose::Stray {
         return own;
     }
-    let turn = turn(port, hash, purpose);
     let is_avoided = shoal_is_port_task_avoided(own, turn) != 0;
     let mut load = 0;
     if purpose != Purpose::StrayAgain && !is_avoided {
-        if purpose == Purpose::Datagram || port.ignores_load != 0 {
+        if purpose == Purpose::Datagram || ignores_load {
             return own;
         }
         load = shoal_port_task_load(own) as i64;
@@ -110,7 +155,7 @@ fn first_or_second(port: &PublishedPort, hash: u64, purpose: Purpose) -> u64 {
     }
     let mut second = own;
     for step in 1..=SECOND_TRIES {
-        second = selected(port, hash, mix(hash.wrapping_sub(step)));
+        second = best(mix(hash.wrapping_sub(step)));
         if second != own {
             break;
         }
@@ -130,43 +175,6 @@ fn first_or_second(port: &PublishedPort, hash: u64, purpose: Purpose) -> u64 {
         && shoal_is_port_task_avoided(second, turn) == 0
         && 4 * load > 5 * shoal_port_task_load(second) as i64;
     if is_better { second } else { own }
-}
-
-/// Returns any task that is not avoided, even of another subset, or else `own`.
-#[inline(never)]
-fn further(port: &PublishedPort, hash: u64, purpose: Purpose, own: u64) -> u64 {
-    for step in 1..=u64::from(EXTRA_CANDIDATES) {
-        let other_hash = mix(hash.wrapping_add(step));
-        let other = selected(port, other_hash, other_hash);
-        if shoal_is_port_task_avoided(other, turn(port, hash, purpose)) == 0 {
-            return other;
-        }
-    }
-    own
-}
-
-/// The best task for `scored` among the candidates of `hash`.
-#[inline(always)]
-fn selected(port: &PublishedPort, hash: u64, scored: u64) -> u64 {
-    let PortCandidates { subset, first, count } = port_candidates(&port.subsets, hash);
-    shoal_port_task(port.service, subset, first, count, scored)
-}
-
-// The following functions are global, so that the verifier checks each of them once.
-
-/// [`first_or_second`] for a [`Purpose`]'s number. The verifier assumes that `port` may be null.
-#[unsafe(no_mangle)]
-#[inline(never)]
-extern "C" fn shoal_port_choice(port: *const PublishedPort, hash: u64, purpose: u64) -> u64 {
-    // SAFETY: the caller passes a reference.
-    let Some(port) = (unsafe { port.as_ref() }) else { return 0 };
-    let purpose = match purpose {
-        0 => Purpose::Connection,
-        1 => Purpose::Datagram,
-        2 => Purpose::Stray,
-        _ => Purpose::StrayAgain,
-    };
-    first_or_second(port, hash, purpose)
 }
 
 /// Returns the key of the candidate with the highest score, or 0.
