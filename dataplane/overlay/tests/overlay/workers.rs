@@ -89,12 +89,14 @@ fn no_worker_loses_its_first_packets_to_a_peer_that_has_restarted() {
     connect_until_workers(&a, &b, WORKERS.into());
     // The workers' last packets are answered, and their ticks see that they are idle.
     thread::sleep(Duration::from_secs(2));
+    // Both nodes may have begun a handshake.
+    let earlier = a.status_of(&b).handshakes;
     let key = b.key.clone();
     drop(b);
     let b = Node::start_with(&net, 1, key);
     // As between nodes, a keepalive begins the first session.
     b.engine.set_peers(vec![Peer { keepalive: Some(25), ..b.as_known(&a) }]).unwrap();
-    eventually("a new session", || a.status_of(&b).handshakes == 2);
+    eventually("a new session", || a.status_of(&b).handshakes > earlier);
 
     let to = (b.overlay4(), 7);
     let server = spawn_in(&b.namespace, move || UdpSocket::bind(to)).join().unwrap().unwrap();
