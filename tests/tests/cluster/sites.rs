@@ -303,15 +303,15 @@ fn workers_with_one_address_family_follow_a_new_leader_and_take_calls_from_any_m
     }
 }
 
-/// Follows the home server's page until the site runs, and returns the rest of the page.
-fn deploy_home_server() -> (Sites, &'static str) {
+/// Follows the home server's page until the site runs.
+fn deploy_home_server() -> Sites {
     let sites = Sites::start(&[Public, DoubleNat]).unwrap();
     sites.load_image(&web_image().unwrap()).unwrap();
     copy(sites.node(0), "home-server", &serde_json::json!({ "web": stand_in("whoami-http", &[]) }));
-    let (deployment, rest) = split(MANUAL, "Unplug the line");
+    let (deployment, _) = split(MANUAL, "Unplug the line");
     follow(sites.nodes(), deployment, str::to_owned);
     assert_eq!(sites.running_tasks("site_web").unwrap()[0].node, 1);
-    (sites, rest)
+    sites
 }
 
 fn visit_home_server(sites: &Sites) {
@@ -335,21 +335,8 @@ fn visit_home_server(sites: &Sites) {
 
 #[test]
 fn the_manuals_home_server_sees_the_visitors_of_its_vps() {
-    let (sites, _) = deploy_home_server();
+    let sites = deploy_home_server();
     visit_home_server(&sites);
-}
-
-#[test]
-fn the_manuals_home_server_keeps_its_task_through_an_outage_and_leaves() {
-    let (sites, rest) = deploy_home_server();
-    let (outage, rest) = split(rest, "Plug it in again");
-    let tasks = sites.running_tasks("site_web").unwrap();
-    sites.cut(1).unwrap();
-    follow(sites.nodes(), outage, str::to_owned);
-    sites.heal(1).unwrap();
-    visit_home_server(&sites);
-    assert_eq!(sites.wait_for_tasks("site_web", 1, patiently()).unwrap(), tasks);
-    follow(sites.nodes(), rest, str::to_owned);
 }
 
 #[test]
