@@ -29,7 +29,8 @@ fn a_good_release_passes_and_a_bad_one_is_rolled_back_with_its_figures() {
         shoal(&format!("service update --env-add {BAD_RELEASE} shop"));
     let requests = load.stop().unwrap();
     assert!(!status.success() && stderr.contains("service rolled back"), "{stderr}");
-    assert!((4..200).contains(&requests.lost), "{requests:?}");
+    // Once the node has judged the task, the proxy resends the requests that it fails.
+    assert!((1..200).contains(&requests.lost), "{requests:?}");
     let after = cluster.running_tasks("shop").unwrap();
     assert_eq!((after.len(), after.iter().filter(|task| before.contains(task)).count()), (3, 2));
     for shown in [
