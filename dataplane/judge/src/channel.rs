@@ -3,7 +3,11 @@
 //! Each symptom is a share of bad events. A task shows the symptom if its share in a recent window
 //! exceeds that of its peers by so much that chance cannot explain it. A service whose requests are
 //! often slow, cancelled or unanswered therefore needs more evidence, and needs no settings.
-use crate::{Clients, Outcomes, ROUND, Symptom, Verdict, odds::Ratio};
+use crate::{
+    Clients, Outcomes, ROUND, Symptom, Verdict,
+    contrast::{Contrast, min_excess},
+    odds::Ratio,
+};
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
@@ -12,21 +16,11 @@ use std::{
 /// The windows, milliseconds. Short ones find a sudden failure, and long ones work with little
 /// traffic. The last one is the whole history.
 const WINDOWS: [u64; 10] = [500, 750, 1_000, 1_500, 2_000, 3_000, 4_000, 8_000, 16_000, 60_000];
-const WHOLE: usize = WINDOWS.len() - 1;
+pub(crate) const WHOLE: usize = WINDOWS.len() - 1;
 /// The window that stands for the present.
 const RECENT: usize = 6;
 /// Rounds with traffic that are kept for a task. Older ones are dropped.
 const MAX_ROUNDS: usize = 64;
-/// Evidence counts if it is less likely than this to be chance, beside the peers' whole history.
-const CHANCE: f64 = 2e-6;
-/// The same if no peer has had one such event. Several in a row are then rarer than the test can
-/// tell, and each further one costs a request.
-const CHANCE_IF_UNHEARD_OF: f64 = 5e-5;
-const MIN_HISTORY: u64 = 50;
-/// The same beside peers that are well in the same window, so that a shared failure blames nobody.
-const CHANCE_IN_WINDOW: f64 = 3e-3;
-/// For a task on trial, much less evidence is enough.
-const CHANCE_ON_TRIAL: f64 = 0.02;
 /// A request is overdue after four usual response times, but not before this time.
 const MIN_OVERDUE: Duration = Duration::from_millis(500);
 /// A response is slow after two usual response times, but not before this time.
@@ -353,12 +347,8 @@ impl Sums {
     }
 }
 
-/// By how much a task's share of bad events must exceed its peers'.
-fn min_excess(symptom: Symptom) -> f64 {
-    match symptom {
-        Symptom::Failing | Symptom::Lossy => 0.15,
-        Symptom::Silent | Symptom::Slow | Symptom::Hasty => 0.5,
-    }
+fn index_of(symptom: Symptom) -> usize {
+    SYMPTOMS.iter().position(|one| *one == symptom).unwrap_or(0)
 }
 
 impl Comparison<'_> {
@@ -387,32 +377,33 @@ impl Comparison<'_> {
     /// Whether a task shows the symptom with this index in a window.
     fn shows(&self, sums: &Sums, index: usize, window: usize, is_on_trial: bool) -> bool {
         let symptom = SYMPTOMS[index];
+        self.contrast(sums, index, window).shows(symptom, is_on_trial)
+            && !self.is_one_clients_doing(sums, symptom, window)
+            && !(symptom == Symptom::Slow && self.does_more_than_peers(sums, window))
+    }
+
+    fn contrast(&self, sums: &Sums, index: usize, window: usize) -> Contrast {
+        let symptom = SYMPTOMS[index];
         let peers = |window: usize| {
-            self.totals[index][window].minus(sums.as_peer(
-                symptom,
-                window,
-                self.source,
-                self.limits,
-            ))
+            let own = sums.as_peer(symptom, window, self.source, self.limits);
+            self.totals[index][window].minus(own)
         };
-        let own = sums.as_suspect(symptom, window, self.source, self.limits);
-        let meanwhile = peers(window);
-        let ever = peers(WHOLE);
-        // The task's history may cover little more than the next shorter window.
-        let lately = meanwhile.share().max(peers(window.saturating_sub(1)).share());
-        if own.share() - lately.max(ever.share()) < min_excess(symptom)
-            || self.is_one_clients_doing(sums, symptom, window)
-            || symptom == Symptom::Slow && self.does_more_than_peers(sums, window)
-        {
-            return false;
+        Contrast {
+            own: sums.as_suspect(symptom, window, self.source, self.limits),
+            meanwhile: peers(window),
+            shorter: peers(window.saturating_sub(1)),
+            ever: peers(WHOLE),
         }
-        let are_peers_well = lately < min_excess(symptom) / 2.0;
-        if is_on_trial && are_peers_well {
-            return own.chance_beside(ever) < CHANCE_ON_TRIAL;
-        }
-        let is_unheard_of = ever.bad == 0 && ever.all >= MIN_HISTORY && symptom != Symptom::Slow;
-        own.chance_beside(ever) < if is_unheard_of { CHANCE_IF_UNHEARD_OF } else { CHANCE }
-            && own.chance_beside(meanwhile) < if are_peers_well { CHANCE_IN_WINDOW } else { CHANCE }
+    }
+
+    /// A task's losses in a window, if they may be added to those of its other channels.
+    pub(crate) fn rare_losses(&self, task: &str, window: usize) -> Option<Contrast> {
+        let sums = self.tasks.get(task)?;
+        let window = window.min(sums.span);
+        let losses = self.contrast(sums, index_of(Symptom::Lossy), window);
+        let counts = losses.is_rare_among_peers()
+            && !self.is_one_clients_doing(sums, Symptom::Lossy, window);
+        counts.then_some(losses)
     }
 
     /// A task that gets more than its share is slow because of that, and is not sick.
@@ -438,9 +429,8 @@ impl Comparison<'_> {
     /// Whether the tasks without a verdict have come to show a symptom, too. A task that is judged
     /// for the first time may only have been the first to show it, so less is enough then.
     pub(crate) fn is_common(&self, symptom: Symptom, is_first_verdict: bool) -> bool {
-        let index = SYMPTOMS.iter().position(|one| *one == symptom).unwrap_or(0);
         let least = if is_first_verdict { min_excess(symptom) } else { COMMON_SHARE };
-        let mut recent = self.totals[index].iter().take(RECENT + 1);
+        let mut recent = self.totals[index_of(symptom)].iter().take(RECENT + 1);
         recent.any(|peers| peers.bad >= 2 * MIN_ANSWERS && peers.share() > least)
     }
 

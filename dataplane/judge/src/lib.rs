@@ -7,8 +7,10 @@
 //! ```
 
 mod channel;
+mod contrast;
 mod judge;
 mod kept;
+mod loss;
 mod odds;
 mod outcomes;
 mod overload;

@@ -1,5 +1,5 @@
 //! Seeded simulations of services in trouble, and of harmless ones that look alike.
-mod world;
+pub(crate) mod world;
 
 use crate::{Channel, Judge, Lineup, Outcomes, ROUND, Share, Source, Symptom, TroubleKind};
 use std::collections::BTreeMap;

@@ -1,0 +1,83 @@
+use crate::{Channel, Judge, Lineup, Outcomes, ROUND, Source, tests::world::Random};
+use std::time::Duration;
+
+const SEEDS: u64 = 40;
+const TASKS: [&str; 3] = ["a", "b", "c"];
+/// Rounds before the first task changes, and in all.
+const CALM: u32 = 80;
+const ROUNDS: u32 = 320;
+
+/// A channel's traffic to one task.
+#[derive(Clone, Copy)]
+struct Traffic {
+    source: Source,
+    /// The chance of a new connection or flow in a round.
+    rate: f64,
+    /// The share of them with a loss.
+    lost: f64,
+}
+
+const TCP: Traffic = Traffic { source: Source::Connections, rate: 0.5, lost: 0.0 };
+const UDP: Traffic = Traffic { source: Source::Datagrams, rate: 0.5, lost: 0.0 };
+
+fn outcomes(traffic: Traffic, random: &mut Random) -> Outcomes {
+    let mut outcomes = Outcomes::default();
+    if random.unit() >= traffic.rate {
+        return outcomes;
+    }
+    let is_lost = random.unit() < traffic.lost;
+    let is_tcp = traffic.source == Source::Connections;
+    outcomes.opened = u64::from(is_tcp);
+    outcomes.retransmitted = u64::from(is_tcp && is_lost);
+    outcomes.record_request(1);
+    if is_tcp || !is_lost {
+        outcomes.record_answer(1, Duration::from_millis(1));
+    }
+    outcomes
+}
+
+/// The first round with a verdict, if the first task's traffic differs after the calm rounds.
+fn first_verdict(seed: u64, ordinary: &[Traffic], first: &[Traffic]) -> Option<u32> {
+    let mut random = Random(seed);
+    let mut judge = Judge::default();
+    let lineup = Lineup { tasks: TASKS.into(), ..Lineup::default() };
+    (0..ROUNDS).find(|round| {
+        for task in TASKS {
+            let all = if task == TASKS[0] && *round >= CALM { first } else { ordinary };
+            for (port, traffic) in (1..).zip(all) {
+                let channel = Channel { port, source: traffic.source };
+                let outcomes = outcomes(*traffic, &mut random);
+                judge.handle_outcomes("shop", task, channel, &outcomes, ROUND * *round);
+            }
+        }
+        judge.handle_round(|_| Some(lineup.clone()), ROUND * *round);
+        !judge.verdicts().is_empty()
+    })
+}
+
+#[test]
+fn losses_on_several_channels_are_evidence_together() {
+    let lossy = [Traffic { lost: 0.3, ..TCP }, Traffic { lost: 0.3, ..UDP }];
+    let rounds = |first: &[Traffic]| -> u32 {
+        let of_seed = |seed| first_verdict(seed, &[TCP, UDP], first).unwrap_or(ROUNDS) - CALM;
+        (0..SEEDS).map(of_seed).sum()
+    };
+    let none = |traffic| Traffic { rate: 0.0, ..traffic };
+    let together = rounds(&lossy);
+    let alone = rounds(&[lossy[0], none(UDP)]).min(rounds(&[none(TCP), lossy[1]]));
+    assert!(3 * together < 2 * alone, "{together} rounds, against {alone}");
+}
+
+#[test]
+fn a_task_does_not_stand_out_for_its_mix_of_traffic() {
+    let line = Traffic { lost: 0.005, ..TCP };
+    let syslog = |rate| Traffic { rate, lost: 1.0, ..UDP };
+    for seed in 0..SEEDS {
+        for elsewhere in [0.0, 0.02, 0.5] {
+            let found = first_verdict(seed, &[line, syslog(elsewhere)], &[line, syslog(1.0)]);
+            assert_eq!(found, None, "seed {seed}, {elsewhere}");
+        }
+        let all = [line, line, Traffic { lost: 0.01, ..UDP }];
+        assert_eq!(first_verdict(seed, &all, &all), None, "seed {seed}");
+    }
+}
