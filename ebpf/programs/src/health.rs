@@ -140,7 +140,8 @@ fn restore(task: u64, port: [u8; 2], since: u64) -> u64 {
 /// Ejects a backend that refused a connection opened at `since`, or did not answer it.
 #[inline(never)]
 pub(crate) fn eject(task: u64, port: [u8; 2], since: u64, failure: Failure) -> u64 {
-    let (key, now) = (EjectedKey::of_port(task, port), now());
+    let key = EjectedKey::of_port(task, port);
+    let now = now();
     let mut ejection = found!(EJECTIONS, &key).copied().unwrap_or_default();
     if ejection.until != 0 && since < ejection.at {
         return 0;

@@ -49,6 +49,9 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
         && !packet.opens()
     {
         let (address, port) = (flow.address, flow.port);
+        if address != original {
+            rewrite::address(&mut packet, End::Destination, &address)?;
+        }
         return send_to_node(&mut packet, &address, port);
     }
     if packet.protocol == TCP {
@@ -146,13 +149,10 @@ fn is_loopback(address: &Address) -> bool {
     half(0) == 0 && half(8) == 1
 }
 
-/// Sends the packet to the node's address, from that address and a port of the range.
+/// Sends a packet for the node's address from that address and a port of the range.
 #[inline(always)]
 fn send_to_node(packet: &mut Packet<'_>, address: &Address, port: [u8; 2]) -> Result<i32, Refusal> {
     let uplink = deliver::config()?.uplink_ifindex;
-    if packet.destination != *address {
-        rewrite::address(packet, End::Destination, address)?;
-    }
     rewrite::address(packet, End::Source, address)?;
     rewrite::port(packet, End::Source, port)?;
     deliver::receive_on(packet, uplink)

@@ -99,9 +99,11 @@ pub(crate) struct Packet<'a> {
     pub(crate) source_port: [u8; 2],
     /// Zero for protocols other than TCP and UDP.
     pub(crate) destination_port: [u8; 2],
-    pub(crate) protocol: u8,
     /// TCP's flags; zero for other protocols.
     pub(crate) flags: u8,
+    /// It follows `flags` so that its offset is no multiple of 8. Linux 6.1 tracks the value of such
+    /// a field, and its verifier would then need more than twice the work.
+    pub(crate) protocol: u8,
     /// TCP's sequence number, in network order.
     pub(crate) sequence: u32,
     /// Whether this is a datagram, or a segment with a payload.

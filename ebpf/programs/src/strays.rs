@@ -5,7 +5,7 @@
 //!                                     ─ resets ─▶ withheld ─▶ the next segment goes to the second
 //! ```
 //!
-//! The client retransmits the segment by itself. The second choice's reset is passed on.
+//! The client retransmits the segment automatically. The second choice's reset is passed on.
 use shoal_maps::{Attempt, DropReason, PublishedPort, TCP_ACK, TCP_RST, TCP_SYN, stray};
 
 use crate::{
