@@ -2,7 +2,7 @@
 //! deployment, so it does not prove that anybody wants its image.
 //!
 //! `compose build` therefore also names its image `STACK_SERVICE:after-N`, with the stack's last revision.
-//! That name expires by itself when a later revision has the image, so no manager has to remove it.
+//! That name expires automatically when a later revision has the image, so no manager has to remove it.
 use crate::{LiveService, Spec as _, reference::made_repository};
 use shoal_model::stacks::{Revision, RevisionNumber, RevisionService};
 

@@ -53,7 +53,8 @@ impl<'a> Run<'a> {
             own
         };
         let task = self.contents.ingress_tasks.get(&key)?;
-        let (name, count) = (self.context.names.of_task(task.task), published.backends);
+        let name = self.context.names.of_task(task.task);
+        let count = published.backends;
         let client = ip(packet.source);
         let from = port(packet.source_port);
         self.step(format!("{name} chosen of {count} by the hash of client {client} port {from}"));
@@ -118,7 +119,8 @@ impl<'a> Run<'a> {
         };
         let task = |position: u64| {
             let position = position as u32 % count;
-            let (service, subset) = (published.service, subset as u32);
+            let service = published.service;
+            let subset = subset as u32;
             let key = PortTasksKey { service, subset, group: position / COMPARED };
             let tasks = self.contents.port_tasks.get(&key)?;
             tasks.tasks.get((position % COMPARED) as usize).copied()

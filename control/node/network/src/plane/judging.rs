@@ -1,5 +1,5 @@
 //! Runs the judge: reads the outcomes from the load balancer and both proxies, and gives all three
-//! the verdicts. The verdicts expire by themselves when this task ends.
+//! the verdicts. The verdicts expire automatically when this task ends.
 use super::Plane;
 use crate::judgement::{Judgement, Readings};
 use shoal_common::{boxed, tick};
