@@ -3,7 +3,7 @@ use crate::{
     name,
     query::Query,
     response::Response,
-    table::{Location, NameTable, TASK_TTL, VIP_TTL},
+    table::{Location, NameTable, TASK_TTL, VIP_TTL, base_of, is_asked_by_grpc, may_be_public},
 };
 use hickory_proto::{
     op::ResponseCode,
@@ -28,7 +28,7 @@ pub(crate) enum Found<'t> {
     Pointer(Name),
     /// Where a service listens.
     Locations { all: Vec<Location<'t>>, ttl: u32 },
-    /// There is no such name, and no resolver knows better.
+    /// The cluster has no such name.
     Nothing,
 }
 
@@ -79,6 +79,26 @@ impl<'t> Found<'t> {
             Some(name) => name::from_text(&name).map(Found::Pointer),
             None => table.has_address(networks, address).then_some(Found::Nothing),
         }
+    }
+
+    /// Whether the cluster has no record for the query, while a public domain with the same name may
+    /// have one: the MX of `web.dev`, where that is also the service `web` on the network `dev`.
+    pub(crate) fn may_hide_public_records(&self, query: &Query) -> bool {
+        let Some(name) = query.text() else { return false };
+        let base = base_of(name);
+        let is_for_the_cluster = match query.kind() {
+            // These would send a client of the service to the public host, or give it that host's
+            // settings.
+            _ if is_asked_by_grpc(name) => true,
+            RecordType::HTTPS | RecordType::SVCB => true,
+            RecordType::A | RecordType::AAAA | RecordType::CNAME if base == name => true,
+            RecordType::ANY => *self != Found::Nothing,
+            RecordType::SRV if matches!(self, Found::Locations { .. }) => true,
+            // A top-level domain has only the records of a zone.
+            RecordType::NS | RecordType::SOA if base == name => false,
+            _ => !base.contains('.'),
+        };
+        !is_for_the_cluster && may_be_public(base)
     }
 
     /// Completes the response. Of several addresses another one is the first each time, since many

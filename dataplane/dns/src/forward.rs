@@ -184,6 +184,29 @@ impl Forwarder {
         Some(response)
     }
 
+    /// Like [`Forwarder::ask`], for a query that the name server can also answer without resolvers. It
+    /// gives up early, and also returns `None` if the resolvers report a failure.
+    pub(crate) async fn ask_briefly(
+        self: &Arc<Self>,
+        query: &Query,
+        client: &Arc<Slots>,
+    ) -> Option<Vec<u8>> {
+        let response = tokio::select! {
+            biased;
+            response = self.fresh_or_stale(query, client) => response,
+            () = failover::patience(self.resolvers(query), query) => self.stale(query),
+        };
+        let mut response = response.filter(|response| !is_failure(response))?;
+        relayed::adopt(&mut response, query);
+        Some(response)
+    }
+
+    fn stale(&self, query: &Query) -> Option<Vec<u8>> {
+        let stale = self.cache.lock().stale(&query.cache_key()?, Instant::now())?;
+        tracing::debug!(name = query.text(), "no resolver answers, so an expired answer is used");
+        Some(stale.response)
+    }
+
     async fn fresh_or_stale(
         self: &Arc<Self>,
         query: &Query,

@@ -121,6 +121,14 @@ impl Policies {
         state.bring_in_line()
     }
 
+    /// Whether [`Policies::check`] would let a query pass. Records no refusal.
+    pub(crate) fn allows(&self, task: &str, query: &Query) -> bool {
+        let state = self.0.lock();
+        state.policy_of(task).is_none_or(|(_, policy)| {
+            policy.watches || query.text().and_then(|name| policy.allowed.ports_of(name)).is_some()
+        })
+    }
+
     /// Checks a query that is to be forwarded, and returns what may be forwarded of it.
     pub(crate) fn check(&self, task: &str, query: Query) -> Result<Query, Box<Query>> {
         let mut state = self.0.lock();

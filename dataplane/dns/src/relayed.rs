@@ -50,6 +50,14 @@ pub(crate) fn answers(response: &[u8], query: &Query, id: u16) -> bool {
     })
 }
 
+/// Whether a response has records for its query, or will have them over TCP.
+pub(crate) fn has_records(response: &[u8]) -> bool {
+    header(response).is_some_and(|header| {
+        header.response_code == ResponseCode::NoError
+            && (header.counts.answers > 0 || header.truncation)
+    })
+}
+
 /// Turns a response to the same question into one to this query: with its id, and its name in the
 /// same letters.
 pub(crate) fn adopt(response: &mut [u8], query: &Query) {

@@ -335,6 +335,14 @@ impl NameServer {
             self.record(query, LookupResult::Denied, began);
             return refusal(query, reason);
         }
+        // NXDOMAIN would tell the client that the service's name has no addresses either.
+        if !relayed::has_records(&response)
+            && let Some(denial) = self.denial_of_shared_name(query)
+        {
+            tracing::debug!(name = query.text(), "no public record, so the cluster answers");
+            self.record(query, result_of(&denial), began);
+            return denial;
+        }
         self.record(query, result_of(&response), began);
         if let Some(header) = relayed::header(&response)
             && let Some(name) = query.text()
@@ -346,6 +354,19 @@ impl NameServer {
             relayed::map_ttls(&mut response, |ttl| ttl.min(longest));
         }
         relayed::shorten(response, query)
+    }
+
+    /// Whether a resolver may get this query.
+    fn may_forward(&self, query: &Query) -> bool {
+        self.forwarder().is_some_and(|forwarder| forwarder.has_resolver(query))
+            && self.state.policies.allows(&self.task, query)
+    }
+
+    /// The cluster's negative response, if the query is for a name that may also be a public one.
+    fn denial_of_shared_name(&self, query: &Query) -> Option<Vec<u8>> {
+        let table = self.state.table.read();
+        let found = Found::look_up(&table.names, &self.networks, query)?;
+        found.may_hide_public_records(query).then(|| found.write(query, Response::new(query)))
     }
 
     /// Whether a name that the table lacks is still the cluster's, so that no resolver is asked.
@@ -373,9 +394,11 @@ impl NameServer {
             && query.is_plain()
             && response.len() <= MIN_UDP
             && relayed::header(response).is_some_and(|header| !header.truncation);
-        // A wildcard matches any number of names, which would displace the other answers.
+        // A wildcard matches any number of names, which would displace the other answers. And the
+        // kernel would repeat a denial to containers that may ask for the public records.
         if is_plain
             && !matches!(found, Found::Wildcard { .. })
+            && !found.may_hide_public_records(query)
             && let Some(server) = &self.in_kernel
             && let Some(kernel) = &self.state.kernel
         {
@@ -395,21 +418,32 @@ impl Responder for NameServer {
         };
         let began = Instant::now();
         let table = self.state.table.read();
-        if let Some(found) = Found::look_up(&table.names, &self.networks, &query) {
-            self.state.answered.fetch_add(1, Relaxed);
-            let response = found.write(&query, Response::new(&query));
-            match query.text().filter(|name| found == Found::Nothing && is_asked_by_grpc(name)) {
-                // The kernel must not answer, since each such query begins a search.
-                Some(name) => self.searches.lock().begin(name, began),
-                None => self.store_in_kernel(table.number, &query, &found, &response),
+        match Found::look_up(&table.names, &self.networks, &query) {
+            Some(found) if found.may_hide_public_records(&query) && self.may_forward(&query) => {
+                tracing::debug!(
+                    name = query.text(),
+                    kind = %query.kind(),
+                    "the cluster has no such record, so the resolvers are asked"
+                );
             }
-            self.record(&query, result_of(&response), began);
-            return Outcome::Response(response);
-        }
-        if self.is_missing_in_cluster(&table.names, &query, began) {
-            self.state.answered.fetch_add(1, Relaxed);
-            self.record(&query, LookupResult::NotFound, began);
-            return Outcome::Response(Found::Nothing.write(&query, Response::new(&query)));
+            Some(found) => {
+                self.state.answered.fetch_add(1, Relaxed);
+                let response = found.write(&query, Response::new(&query));
+                match query.text().filter(|name| found == Found::Nothing && is_asked_by_grpc(name))
+                {
+                    // The kernel must not answer, since each such query begins a search.
+                    Some(name) => self.searches.lock().begin(name, began),
+                    None => self.store_in_kernel(table.number, &query, &found, &response),
+                }
+                self.record(&query, result_of(&response), began);
+                return Outcome::Response(response);
+            }
+            None if self.is_missing_in_cluster(&table.names, &query, began) => {
+                self.state.answered.fetch_add(1, Relaxed);
+                self.record(&query, LookupResult::NotFound, began);
+                return Outcome::Response(Found::Nothing.write(&query, Response::new(&query)));
+            }
+            None => {}
         }
         drop(table);
         let query = query.without_cookie();
@@ -448,13 +482,24 @@ impl Responder for NameServer {
 
     async fn forward(&self, query: &Query) -> Vec<u8> {
         let began = Instant::now();
-        if let Some(forwarder) = self.forwarder()
-            && let Some(response) = forwarder.ask(query, &self.slots).await
-        {
+        let fallback = self.denial_of_shared_name(query);
+        let response = match self.forwarder() {
+            Some(forwarder) if fallback.is_some() => {
+                forwarder.ask_briefly(query, &self.slots).await
+            }
+            Some(forwarder) => forwarder.ask(query, &self.slots).await,
+            None => None,
+        };
+        if let Some(response) = response {
             return self.deliver(query, response, began);
         }
         self.record(query, LookupResult::Error, began);
-        Response::new(query).fail(NO_RESPONSE)
+        let Some(denial) = fallback else { return Response::new(query).fail(NO_RESPONSE) };
+        tracing::debug!(
+            name = query.text(),
+            "no resolver answers, so the cluster denies the record"
+        );
+        denial
     }
 }
 

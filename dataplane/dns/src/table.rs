@@ -5,7 +5,7 @@ mod scope;
 mod wildcard;
 
 pub use change::NameChange;
-pub(crate) use derived::is_asked_by_grpc;
+pub(crate) use derived::{base_of, is_asked_by_grpc, may_be_public};
 pub use scope::Scope;
 pub use wildcard::is_wildcard;
 
@@ -200,7 +200,7 @@ impl NameTable {
 
     /// Whether a later table may have this name.
     pub(crate) fn may_have(&self, networks: &[String], name: &str) -> bool {
-        let name = derived::base_of(name);
+        let name = base_of(name);
         let name = name.strip_prefix("tasks.").unwrap_or(name);
         let is_short = !name.is_empty() && !name.contains('.');
         is_short || self.on(networks).any(|n| n.local_part(name).is_some())

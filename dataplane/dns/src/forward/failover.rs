@@ -2,9 +2,9 @@
 //!
 //! The order matters, because the first resolver may know names that the others do not. But a
 //! client with `options timeout:1` waits only a second, in which the third must get its turn.
-use super::{resolver::Resolver, transport::Transport};
+use super::{STALE_AFTER, STALE_AGAIN_AFTER, resolver::Resolver, transport::Transport};
 use crate::relayed;
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use hickory_proto::op::ResponseCode;
 use std::{pin::pin, time::Duration};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -88,6 +88,21 @@ pub(super) async fn ask<T: Transport>(
         progress.handle(reply?);
     }
     progress.best
+}
+
+/// Ends when a query that was just sent, and that has another answer to fall back on, has waited long
+/// enough. A slow name gets more time than resolvers that do not respond to a probe either.
+pub(super) async fn patience<T: Transport>(resolvers: &[Resolver<T>], query: &T::Query) {
+    let sent = Instant::now();
+    let are_down = || resolvers.iter().all(Resolver::is_down);
+    sleep_until(sent + STALE_AGAIN_AFTER).await;
+    if !are_down() {
+        sleep_until(sent + LATE).await;
+        join_all(resolvers.iter().map(|resolver| resolver.check(query, sent))).await;
+    }
+    if !are_down() {
+        sleep_until(sent + STALE_AFTER).await;
+    }
 }
 
 /// Ends when the next resolver should get the query too.

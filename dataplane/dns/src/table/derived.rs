@@ -1,5 +1,5 @@
 //! Names that the table lacks, and that no resolver can know either. Pure.
-use super::NameTable;
+use super::{NameTable, wildcard::REVERSE_DOMAINS};
 
 /// What gRPC puts before a target's name. It looks these up by itself, and its first call waits.
 const GRPC_PREFIXES: [&str; 2] = ["_grpc_config.", "_grpclb._tcp."];
@@ -11,13 +11,23 @@ pub(crate) fn is_asked_by_grpc(name: &str) -> bool {
 
 /// The name without its leading labels that begin with an underscore: `api` of `_443._https.api`.
 /// No host has such a label (RFC 8552).
-pub(super) fn base_of(mut name: &str) -> &str {
+pub(crate) fn base_of(mut name: &str) -> &str {
     while name.starts_with('_')
         && let Some((_, rest)) = name.split_once('.')
     {
         name = rest;
     }
     name
+}
+
+/// Whether the last label of a name of the cluster could be a top-level domain. A list of the real
+/// ones would not do, since it changes, and a site's resolver may serve others, such as `lan`.
+pub(crate) fn may_be_public(name: &str) -> bool {
+    let top = name.rsplit_once('.').map_or(name, |(_, top)| top);
+    let is_word = top.len() > 1 && top.bytes().all(|letter| letter.is_ascii_alphabetic());
+    (is_word || top.starts_with("xn--"))
+        && top != "localhost"
+        && !REVERSE_DOMAINS.iter().any(|domain| name.ends_with(domain))
 }
 
 impl NameTable {
@@ -29,8 +39,8 @@ impl NameTable {
         }
         let local = self.on(networks).find_map(|network| network.local_part(base)).unwrap_or(base);
         // An alias with dots may be a public domain, whose `_dmarc` or `_acme-challenge` is outside.
-        let may_be_public = local.strip_prefix("tasks.").unwrap_or(local).contains('.');
-        is_asked_by_grpc(name) || !may_be_public
+        let is_domain = local.strip_prefix("tasks.").unwrap_or(local).contains('.');
+        is_asked_by_grpc(name) || !is_domain
     }
 
     /// Whether the name ends with that of a network such as `shop_default`, which unlike `app` cannot

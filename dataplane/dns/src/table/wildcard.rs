@@ -5,7 +5,7 @@ use super::{NameTable, scope};
 use std::net::IpAddr;
 
 /// The domains of reverse lookups.
-const REVERSE_DOMAINS: [&str; 2] = [".in-addr.arpa", ".ip6.arpa"];
+pub(super) const REVERSE_DOMAINS: [&str; 2] = [".in-addr.arpa", ".ip6.arpa"];
 
 /// Whether an alias stands for the names below a domain.
 pub fn is_wildcard(alias: &str) -> bool {

@@ -1,8 +1,64 @@
 //! Names that clients derive from those of the cluster, and public names that look like them.
-use crate::fixture::{Resolver, Served, addresses, services};
+use crate::fixture::{NETWORK, Resolver, Served, addresses, names, services, tcp_port};
+use futures_util::future::join_all;
 use hickory_proto::{op::ResponseCode, rr::RecordType};
-use shoal_dns::{DomainResolver, Forwarder, NameServerState};
-use std::sync::Arc;
+use shoal_dns::{DomainResolver, Forwarder, NameServer, NameServerState, NameTable, VIP_TTL};
+use shoal_test_support::PATIENCE;
+use std::{net::IpAddr, sync::Arc};
+use tokio::time::timeout;
+
+const PUBLIC: [u8; 4] = [192, 0, 2, 7];
+
+/// A question, and the code of the cluster's own response to it.
+struct Denied {
+    name: &'static str,
+    kind: RecordType,
+    code: ResponseCode,
+}
+
+const fn no_data(name: &'static str, kind: RecordType) -> Denied {
+    Denied { name, kind, code: ResponseCode::NoError }
+}
+
+const fn no_name(name: &'static str, kind: RecordType) -> Denied {
+    Denied { name, kind, code: ResponseCode::NXDomain }
+}
+
+/// Records that [`clashing`] lacks, and that a public domain may have.
+const SHARED: [Denied; 14] = [
+    no_data("web.dev.", RecordType::MX),
+    no_data("web.dev.", RecordType::TXT),
+    no_data("web.dev.", RecordType::SOA),
+    no_data("tasks.app.", RecordType::MX),
+    no_data("app.", RecordType::NS),
+    no_data("example.com.", RecordType::MX),
+    no_data("example.com.", RecordType::SRV),
+    no_data("example.com.", RecordType::CAA),
+    no_data("host.example.org.", RecordType::TXT),
+    no_data("a.shop.test.", RecordType::MX),
+    no_name("_dmarc.web.dev.", RecordType::TXT),
+    no_name("_acme-challenge.web.dev.", RecordType::CNAME),
+    no_name("_imap._tcp.web.dev.", RecordType::SRV),
+    no_name("_imap._tcp.example.com.", RecordType::SRV),
+];
+
+/// Services, aliases and a host name that look like public names.
+fn clashing() -> NameTable {
+    let web_aliases = ["example.com", "*.shop.test", "web.my_site"];
+    let mut table = services("dev", &[("web", &web_aliases), ("app", &[])]);
+    table.add_host_name(NETWORK, "host.example.org", vec![[10, 0, 9, 3].into()]);
+    table
+}
+
+async fn assert_denied(served: &Served, all: &[Denied]) {
+    let checks = all.iter().map(async |Denied { name, kind, code }| {
+        let response = served.ask(name, *kind).await;
+        assert_eq!(response.response_code, *code, "{name} {kind}");
+        assert!(response.answers.is_empty(), "{name} {kind}");
+        assert!(response.authorities[0].ttl <= VIP_TTL, "{name} {kind}");
+    });
+    join_all(checks).await;
+}
 
 #[tokio::test]
 async fn derived_names_need_no_resolver() {
@@ -72,7 +128,7 @@ async fn public_names_resolve_whatever_services_and_networks_are_called() {
             ("com.", RecordType::DNSKEY),
         ] {
             let found = addresses(&served.ask(name, kind).await);
-            assert_eq!(found, [std::net::IpAddr::from([192, 0, 2, 7])], "{name} on {network}");
+            assert_eq!(found, [IpAddr::from(PUBLIC)], "{name} on {network}");
         }
     }
 }
@@ -90,4 +146,62 @@ async fn a_chosen_resolver_can_serve_a_domain_with_the_name_of_a_network() {
     ] {
         assert_eq!(addresses(&served.ask("printer.my-lan.", RecordType::A).await).len(), 1);
     }
+}
+
+#[tokio::test]
+async fn records_that_the_cluster_lacks_come_from_a_public_domain_with_the_same_name() {
+    let resolver = Resolver::with(PUBLIC);
+    let served = Served::new(clashing(), &[&resolver]);
+    for Denied { name, kind, .. } in SHARED {
+        // On a stalled machine the cluster answers first, and the cache then has the public record.
+        let is_public = async || addresses(&served.ask(name, kind).await) == [IpAddr::from(PUBLIC)];
+        let found = timeout(PATIENCE, async { while !is_public().await {} }).await;
+        assert!(found.is_ok(), "{name} {kind}");
+    }
+}
+
+#[tokio::test]
+async fn the_cluster_answers_for_a_shared_name_if_no_resolver_has_the_record() {
+    let resolvers = [
+        Resolver::start(|_| None),
+        Resolver::failing(ResponseCode::NXDomain),
+        Resolver::failing(ResponseCode::NoError),
+        Resolver::failing(ResponseCode::ServFail),
+    ];
+    for resolver in &resolvers {
+        assert_denied(&Served::new(clashing(), &[resolver]), &SHARED).await;
+    }
+    assert_denied(&Served::new(clashing(), &[]), &SHARED).await;
+    let public = Resolver::with(PUBLIC);
+    let state = Arc::clone(&Served::new(clashing(), &[&public]).state);
+    assert_denied(&Served::start(state, NameServer::without_forwarding), &SHARED).await;
+    assert_eq!(public.asked(), [], "an internal network lets no query out");
+}
+
+#[tokio::test]
+async fn no_resolver_is_asked_how_to_reach_a_service_or_for_a_name_that_cannot_be_public() {
+    let resolver = Resolver::with(PUBLIC);
+    let served = Served::new(clashing(), &[&resolver]);
+    for name in ["web.dev.", "example.com.", "a.shop.test."] {
+        let found = addresses(&served.ask(name, RecordType::A).await);
+        assert_eq!(found, [IpAddr::from([10, 0, 9, 1])], "{name}");
+    }
+    let local = [
+        no_data("web.dev.", RecordType::AAAA),
+        no_data("web.dev.", RecordType::CNAME),
+        no_data("example.com.", RecordType::HTTPS),
+        no_name("_8443._https.web.dev.", RecordType::HTTPS),
+        no_name("_dns.web.dev.", RecordType::SVCB),
+        no_name("_grpc_config.web.dev.", RecordType::TXT),
+        no_name("_grpclb._tcp.web.dev.", RecordType::SRV),
+        no_data("web.", RecordType::MX),
+        no_name("_imap._tcp.web.", RecordType::SRV),
+        no_data("web.my_site.", RecordType::MX),
+        no_data("a.localhost.", RecordType::MX),
+        no_data("1.0.0.127.in-addr.arpa.", RecordType::TXT),
+    ];
+    assert_denied(&served, &local).await;
+    let served = Served::new(names("web", [10, 0, 9, 1], 1, &[tcp_port("80", 80)]), &[&resolver]);
+    assert_eq!(served.ask("_80._tcp.web.app.", RecordType::SRV).await.answers.len(), 1);
+    assert_eq!(resolver.asked(), []);
 }

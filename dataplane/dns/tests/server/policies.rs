@@ -80,6 +80,19 @@ async fn a_name_that_is_not_listed_reaches_no_resolver() {
 }
 
 #[tokio::test]
+async fn public_records_of_a_cluster_name_are_looked_up_only_if_it_is_listed() {
+    let resolver = Resolver::with([192, 0, 2, 1]);
+    let scene = Scene::new(&resolver, 64, "a.example:443");
+    let response = scene.served.ask("web.app.", RecordType::TXT).await;
+    assert_eq!(response.response_code, ResponseCode::NoError);
+    assert_eq!(resolver.asked(), []);
+    assert_eq!(scene.refused(), [], "the cluster has answered");
+    scene.set("web.app:443", false);
+    scene.served.ask("web.app.", RecordType::TXT).await;
+    assert_eq!(scene.served.state.counts().forwarded, 1);
+}
+
+#[tokio::test]
 async fn nothing_but_the_question_is_forwarded() {
     let resolver = Resolver::start(|query: &Message| {
         let is_bare =

@@ -148,3 +148,24 @@ async fn probes_end_with_the_forwarder() {
     sleep(NEVER).await;
     assert_eq!(scene.queries(0), before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_query_with_a_fallback_waits_for_a_slow_name_but_not_for_dead_resolvers() {
+    let slow_name = Server { query_time: NEVER, ..ALIVE };
+    let waited = async |scene: &Scene| {
+        let began = Instant::now();
+        patience(&scene.resolvers, &()).await;
+        began.elapsed()
+    };
+    for servers in [&[slow_name][..], &[DEAD, slow_name]] {
+        assert_eq!(waited(&Scene::new(servers)).await, STALE_AFTER);
+    }
+    for servers in [&[DEAD][..], &[DEAD, DEAD, DEAD]] {
+        let scene = Scene::new(servers);
+        assert!(waited(&scene).await < 2 * LATE);
+        assert_eq!(waited(&scene).await, STALE_AGAIN_AFTER);
+        scene.servers.0.lock()[0] = slow_name;
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(waited(&scene).await, STALE_AFTER, "the resolver is back");
+    }
+}
