@@ -369,6 +369,15 @@ impl NameServer {
         found.may_hide_public_records(query).then(|| found.write(query, Response::new(query)))
     }
 
+    /// The response that ends a client's wait, if it may be trying a search domain after a name of the
+    /// cluster. It is not NXDOMAIN, since the name may be a real one with other records.
+    fn denial_of_search(&self, query: &Query) -> Option<Vec<u8>> {
+        let table = self.state.table.read();
+        let no_records = Found::Addresses { addresses: &[], ttl: TASK_TTL };
+        let is_searched = table.names.may_be_searched(&self.networks, query.text()?, query.kind());
+        is_searched.then(|| no_records.write(query, Response::new(query)))
+    }
+
     /// Whether a name that the table lacks is still the cluster's, so that no resolver is asked.
     fn is_missing_in_cluster(&self, table: &NameTable, query: &Query, now: Instant) -> bool {
         let Some(name) = query.text() else { return false };
@@ -482,7 +491,7 @@ impl Responder for NameServer {
 
     async fn forward(&self, query: &Query) -> Vec<u8> {
         let began = Instant::now();
-        let fallback = self.denial_of_shared_name(query);
+        let fallback = self.denial_of_shared_name(query).or_else(|| self.denial_of_search(query));
         let response = match self.forwarder() {
             Some(forwarder) if fallback.is_some() => {
                 forwarder.ask_briefly(query, &self.slots).await

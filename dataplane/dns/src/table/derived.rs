@@ -1,8 +1,14 @@
 //! Names that the table lacks, and that no resolver can know either. Pure.
 use super::{NameTable, wildcard::REVERSE_DOMAINS};
+use hickory_proto::rr::RecordType;
+use std::net::IpAddr;
 
 /// What gRPC puts before a target's name. It looks these up by itself, and its first call waits.
 const GRPC_PREFIXES: [&str; 2] = ["_grpc_config.", "_grpclb._tcp."];
+
+/// Most labels of a cluster name that is recognised before a search domain. Each costs a lookup, and a
+/// query can have 127.
+const MAX_SEARCHED_LABELS: usize = 8;
 
 /// Whether gRPC derives this name from that of a target.
 pub(crate) fn is_asked_by_grpc(name: &str) -> bool {
@@ -41,6 +47,26 @@ impl NameTable {
         // An alias with dots may be a public domain, whose `_dmarc` or `_acme-challenge` is outside.
         let is_domain = local.strip_prefix("tasks.").unwrap_or(local).contains('.');
         is_asked_by_grpc(name) || !is_domain
+    }
+
+    /// Whether this is a name of the cluster followed by a domain, which a client may try after a
+    /// negative answer although it can already reach the service. The name may just as well be a real
+    /// one: `api.example.com` beside a service `api`.
+    pub(crate) fn may_be_searched(
+        &self,
+        networks: &[String],
+        name: &str,
+        kind: RecordType,
+    ) -> bool {
+        let is_of_grpc = is_asked_by_grpc(name);
+        if !is_of_grpc && kind != RecordType::AAAA {
+            return false;
+        }
+        let host = if is_of_grpc { base_of(name) } else { name };
+        let beginnings = host.match_indices('.').map(|(dot, _)| &host[..dot]);
+        let mut found =
+            beginnings.take(MAX_SEARCHED_LABELS).filter_map(|start| self.find(networks, start));
+        found.any(|(addresses, _)| is_of_grpc || !addresses.iter().any(IpAddr::is_ipv6))
     }
 
     /// Whether the name ends with that of a network such as `shop_default`, which unlike `app` cannot

@@ -1,4 +1,5 @@
 use super::*;
+use hickory_proto::rr::RecordType;
 
 /// The network `app` has the service `Web` with a VIP, and `rr` without one.
 fn table() -> NameTable {
@@ -97,5 +98,24 @@ fn a_network_is_also_known_by_a_name_that_is_a_hosts() {
         );
         assert_eq!(search_domain(network), domain);
         assert!(table.find(&["a".to_owned()], &format!("db.{domain}")).is_some(), "{network}");
+    }
+}
+
+#[test]
+fn only_a_record_that_a_cluster_name_lacks_is_sought_in_search_domains() {
+    let networks = ["a".to_owned()];
+    let table = table();
+    let is_searched = |name, kind| table.may_be_searched(&networks, name, kind);
+    for name in ["rr.corp.example", "rr.lan", "tasks.web.corp.example", "rr.app.corp.example"] {
+        assert!(is_searched(name, RecordType::AAAA), "{name}");
+        assert!(!is_searched(name, RecordType::A), "{name}");
+        assert!(!is_searched(name, RecordType::MX), "{name}");
+    }
+    assert!(is_searched("_grpc_config.web.corp.example", RecordType::TXT));
+    assert!(is_searched("_grpclb._tcp.web.corp.example", RecordType::SRV));
+    assert!(!is_searched("_grpc_config.other.corp.example", RecordType::TXT));
+    assert!(!is_searched("web.corp.example", RecordType::AAAA), "web has an IPv6 address");
+    for name in ["rr", "rrr.corp.example", "www2.rr.example"] {
+        assert!(!is_searched(name, RecordType::AAAA), "{name}");
     }
 }

@@ -1,11 +1,20 @@
 //! Names that clients derive from those of the cluster, and public names that look like them.
-use crate::fixture::{NETWORK, Resolver, Served, addresses, names, services, tcp_port};
+use crate::fixture::{
+    NETWORK, Resolver, Served, address, addresses, names, response, services, tcp_port,
+};
 use futures_util::future::join_all;
 use hickory_proto::{op::ResponseCode, rr::RecordType};
 use shoal_dns::{DomainResolver, Forwarder, NameServer, NameServerState, NameTable, VIP_TTL};
 use shoal_test_support::PATIENCE;
-use std::{net::IpAddr, sync::Arc};
-use tokio::time::timeout;
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::time::{sleep, timeout};
 
 const PUBLIC: [u8; 4] = [192, 0, 2, 7];
 
@@ -204,4 +213,48 @@ async fn no_resolver_is_asked_how_to_reach_a_service_or_for_a_name_that_cannot_b
     let served = Served::new(names("web", [10, 0, 9, 1], 1, &[tcp_port("80", 80)]), &[&resolver]);
     assert_eq!(served.ask("_80._tcp.web.app.", RecordType::SRV).await.answers.len(), 1);
     assert_eq!(resolver.asked(), []);
+}
+
+#[tokio::test]
+async fn a_search_after_a_cluster_name_ends_without_a_resolver() {
+    let searched = [
+        no_data("web.corp.example.", RecordType::AAAA),
+        no_data("tasks.web.corp.example.", RecordType::AAAA),
+        no_data("_grpc_config.web.corp.example.", RecordType::TXT),
+    ];
+    let silent = Resolver::start(|_| None);
+    assert_denied(&Served::new(clashing(), &[&silent]), &searched).await;
+    let failing = Resolver::failing(ResponseCode::ServFail);
+    let served = Served::new(clashing(), &[&failing]);
+    assert_denied(&served, &searched).await;
+    for response in [
+        served.ask("web.corp.example.", RecordType::A).await,
+        served.ask("www.corp.example.", RecordType::AAAA).await,
+    ] {
+        assert_eq!(response.response_code, ResponseCode::ServFail, "{response}");
+    }
+}
+
+#[tokio::test]
+async fn an_outside_name_that_begins_with_a_cluster_name_resolves_also_in_an_outage() {
+    let is_silent = Arc::new(AtomicBool::new(false));
+    let resolver = Resolver::start({
+        let is_silent = Arc::clone(&is_silent);
+        move |query| {
+            let mut answer = response(query, ResponseCode::NoError, vec![address(PUBLIC)]);
+            answer.answers[0].ttl = 1;
+            (!is_silent.load(Relaxed)).then_some(answer)
+        }
+    });
+    let served = Served::new(clashing(), &[&resolver]);
+    served.ask("web.", RecordType::AAAA).await;
+    let is_public = async || {
+        addresses(&served.ask("web.corp.example.", RecordType::AAAA).await)
+            == [IpAddr::from(PUBLIC)]
+    };
+    // On a stalled machine the cluster answers first.
+    timeout(PATIENCE, async { while !is_public().await {} }).await.unwrap();
+    is_silent.store(true, Relaxed);
+    sleep(Duration::from_secs(1)).await;
+    assert!(is_public().await, "an expired answer is better than a denial");
 }
