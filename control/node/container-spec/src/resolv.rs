@@ -105,10 +105,12 @@ pub fn resolv_conf(file: &str, dns: DnsSettings<'_>, reach: Reach) -> String {
     search.retain(|domain| domain != ".");
     let mut options = own(dns.options).unwrap_or_else(|| of_host(&["options"]).concat());
     if reach == Reach::NameServer {
+        options.retain(|option| !is_ndots(option));
         // Of several `ndots` glibc takes the last and musl the first, so only the last is kept.
-        let last = options.extract_if(.., |option| option.starts_with("ndots:")).last();
-        // Names of containers have no dots.
-        options.push(last.unwrap_or_else(|| "ndots:0".to_owned()));
+        let chosen = dns.options.iter().rfind(|option| is_ndots(option));
+        // Names of containers have no dots. With the host's `ndots`, clients would try the search
+        // domains first, where a wildcard hides every service (moby/moby#41819).
+        options.push(chosen.map_or("ndots:0", String::as_str).to_owned());
     }
 
     let mut text: String = servers.iter().map(|server| format!("nameserver {server}\n")).collect();
@@ -124,6 +126,10 @@ pub fn resolv_conf(file: &str, dns: DnsSettings<'_>, reach: Reach) -> String {
         }
     }
     text
+}
+
+fn is_ndots(option: &str) -> bool {
+    option.starts_with("ndots:")
 }
 
 /// Whether a server of the host is out of reach for containers.
@@ -177,6 +183,23 @@ mod tests {
         let own = json!({ "DnsSearch": ["."], "DnsOptions": ["ndots:1", "timeout:1", "ndots:2"] });
         let expected = "nameserver 127.0.0.11\noptions timeout:1 ndots:2\n";
         assert_eq!(conf(own, Reach::NameServer), expected);
+    }
+
+    #[test]
+    fn the_name_server_is_asked_with_a_chosen_ndots_but_not_with_the_hosts() {
+        let host = "nameserver 192.0.2.1\noptions ndots:5 edns0\n";
+        let none = DnsSettings::default();
+        let expected = "nameserver 127.0.0.11\noptions edns0 ndots:0\n";
+        assert_eq!(resolv_conf(host, none, Reach::NameServer), expected);
+        for reach in [Reach::Host, Reach::Outside] {
+            assert_eq!(resolv_conf(host, none, reach), host, "it has no service names to lose");
+        }
+        let daemon = DnsDefaults { options: vec!["ndots:2".to_owned()], ..DnsDefaults::default() };
+        let own = DnsSettings { options: &daemon.options, ..none };
+        for chosen in [own, none.or(&daemon)] {
+            let expected = "nameserver 127.0.0.11\noptions ndots:2\n";
+            assert_eq!(resolv_conf(host, chosen, Reach::NameServer), expected);
+        }
     }
 
     #[test]
