@@ -22,8 +22,8 @@ use std::{
 };
 
 /// TTL of a VIP's answer, seconds, and the longest of any answer about the cluster. A service can
-/// lose its VIP at any time, and the leader reuses a freed address on the assumption that this is
-/// at most 10 s.
+/// lose its VIP at any time, and the leader reuses a freed address after `ADDRESS_CACHE_TIME`.
+/// `shoal-network` asserts that this is short enough.
 pub const VIP_TTL: u32 = 5;
 /// TTL of an answer with task addresses, seconds. Tasks start and end at any time. With Docker's
 /// 600 s clients would cache the addresses of ended tasks.

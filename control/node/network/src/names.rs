@@ -7,10 +7,20 @@ pub(crate) use scopes::add_scopes;
 
 use ipnetwork::IpNetwork;
 use owners::Owners;
-use shoal_dns::{NameTable, NamedPort, PublicZone, ServiceNames};
+use shoal_dns::{NameTable, NamedPort, PublicZone, ServiceNames, TASK_TTL, VIP_TTL};
 use shoal_labels::FrontendKind;
-use shoal_model::{NetAddresses, NodeTable, PublishedPort, TableService};
+use shoal_model::{ADDRESS_CACHE_TIME, NetAddresses, NodeTable, PublishedPort, TableService};
 use std::{collections::HashMap, net::IpAddr};
+
+/// The part of [`ADDRESS_CACHE_TIME`] in which a change has to reach every node's name server.
+const PROPAGATION_SECONDS: u64 = 5;
+
+// The leader reuses a freed address after that time, so no answer may outlast it.
+const _: () = {
+    let longest_ttl = ADDRESS_CACHE_TIME.as_secs() - PROPAGATION_SECONDS;
+    assert!(VIP_TTL as u64 <= longest_ttl, "a cached VIP could lead to another service");
+    assert!(TASK_TTL as u64 <= longest_ttl, "a cached task address could lead to another service");
+};
 
 /// The names for containers. The ingress network has none, as it carries only the routing mesh.
 pub(crate) fn name_table(table: &NodeTable) -> NameTable {
