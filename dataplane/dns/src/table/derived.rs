@@ -3,7 +3,7 @@ use super::{NameTable, wildcard::REVERSE_DOMAINS};
 use hickory_proto::rr::RecordType;
 use std::net::IpAddr;
 
-/// What gRPC puts before a target's name. It looks these up by itself, and its first call waits.
+/// What gRPC puts before a target's name. It looks these up automatically, and its first call waits.
 const GRPC_PREFIXES: [&str; 2] = ["_grpc_config.", "_grpclb._tcp."];
 
 /// Most labels of a cluster name that is recognised before a search domain. Each costs a lookup, and a

@@ -102,7 +102,11 @@ async fn grpc_needs_no_resolver_for_its_search_domains() {
     for prefix in ["_grpc_config", "_grpclb._tcp"] {
         let searched = format!("{prefix}.api.corp.example.");
         let alone = served.ask(&searched, RecordType::TXT).await;
-        assert_eq!(alone.response_code, ResponseCode::NoError, "by itself it is a public name");
+        assert_eq!(
+            alone.response_code,
+            ResponseCode::NoError,
+            "without a search it is a public name"
+        );
         // A search lasts a second, which a stalled machine can miss.
         let mut is_denied = false;
         for _ in 0..10 {
