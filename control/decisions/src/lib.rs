@@ -79,7 +79,7 @@ pub use diagnosis::{
 };
 pub use drains::Drains;
 pub use fixed_addresses::{FixedAddressError, check_fixed_addresses};
-pub use frontends::{Frontend, frontends, requested_name};
+pub use frontends::{Frontend, frontends, hidden_domains, requested_name};
 pub use images::{HeldImage, ImageAnswer, ImageDirectory, ImageSource, MAX_UPLOADS};
 pub use ipam::{check_ipam, check_without_settings, ipam_config};
 pub use liveness::{Clocks, HEARTBEAT, HOST_SHUT_DOWN, Silence, daemon_ends};

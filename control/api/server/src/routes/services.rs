@@ -23,7 +23,7 @@ use axum::{
 };
 use serde_json::json;
 use shoal_decisions::{
-    changed_addresses, check_port_addresses, dangers, ports_kept, ports_left_out,
+    changed_addresses, check_port_addresses, dangers, hidden_domains, ports_kept, ports_left_out,
     ports_unreachable, protection::Omission, slow_start_warning,
 };
 use shoal_images::Reference;
@@ -96,6 +96,7 @@ async fn create(
     warnings.extend(labels::of_service(&spec, None)?);
     warnings.extend(scaling_warnings(None, &spec));
     warnings.extend(reserved_name(&spec));
+    warnings.extend(ctx.read(|state| hidden_domains(state, None, &spec))?);
     check_addresses(&ctx, None, &spec)?;
     warnings.extend(ctx.read(|state| protection::carry(state, None, &mut spec, Omission::Keeps))??);
     warnings.extend(ctx.read(|state| dangers::warnings(state, &spec))?);
@@ -361,6 +362,7 @@ async fn update(
         warnings.extend(labels::of_service(&spec, Some(&present))?);
         warnings.extend(scaling_warnings(Some(&present), &spec));
         warnings.extend(ctx.read(|state| dangers::warnings(state, &spec))?);
+        warnings.extend(ctx.read(|state| hidden_domains(state, Some(&present), &spec))?);
         warnings.extend(unverified(&present, &spec));
         warnings.extend(first_list(&present, &spec));
         check_addresses(&ctx, Some(&id), &spec)?;

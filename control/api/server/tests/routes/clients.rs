@@ -558,8 +558,8 @@ fn every_kind_of_object_refuses_a_misspelt_guard_and_warns_of_another_label() {
 #[test]
 fn options_of_an_attachment_that_docker_ignores_are_named_in_a_warning() {
     let f = cluster();
-    f.post("/networks/create", json!({ "Name": "app", "Driver": "overlay" }));
-    let networks = json!([{ "Target": "app", "DriverOpts": { "colour": "red" } }]);
+    f.post("/networks/create", json!({ "Name": "backend", "Driver": "overlay" }));
+    let networks = json!([{ "Target": "backend", "DriverOpts": { "colour": "red" } }]);
     let template = json!({ "ContainerSpec": { "Image": "i:1" }, "Networks": networks });
     let created = f.post("/services/create", json!({ "Name": "web", "TaskTemplate": template }));
     assert_eq!(created.status, 201, "{}", created.text);

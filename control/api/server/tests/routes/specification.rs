@@ -88,7 +88,7 @@ fn full_spec(secret: &str, config: &str) -> Value {
                 "Platforms": [{ "Architecture": "x86_64", "OS": "linux" }],
             },
             "Networks": [{
-                "Target": "app", "Aliases": ["w"],
+                "Target": "backend", "Aliases": ["w"],
                 "DriverOpts": { "com.docker.network.endpoint.ifname": "w0" },
             }],
             "LogDriver": { "Name": "journald", "Options": { "tag": "x" } },
@@ -107,7 +107,7 @@ fn full_spec(secret: &str, config: &str) -> Value {
 
 fn cluster() -> (Fixture, Value) {
     let f = Fixture::new(MemorySwarm::three_nodes());
-    f.post("/networks/create", json!({ "Name": "app", "Driver": "overlay" }));
+    f.post("/networks/create", json!({ "Name": "backend", "Driver": "overlay" }));
     let created = |kind: &str, name: &str| {
         let created = f.post(&format!("/{kind}/create"), json!({ "Name": name, "Data": "YQ==" }));
         created.json()["ID"].as_str().unwrap().to_owned()
