@@ -72,15 +72,20 @@ impl<'a, F: Fn(usize) -> &'a RefCell<Standing>> Choice<F> {
             is_clearly_better(&two, &one, now)
         };
         let second = if is_two_better { two } else { one };
-        let (mut own, other) =
-            ((self.standing)(first).borrow_mut(), (self.standing)(second).borrow());
+        let mut own = (self.standing)(first).borrow_mut();
+        let mut other = (self.standing)(second).borrow_mut();
         let keeps_turn = if !is_clearly_better(&other, &own, now) {
             own.handle_won_turn();
-            lot < own.share_beside(&other, now) || other.handicap(&own) > 1
+            let gives_back = own.leads(&other) && is_as_good(&other, &own, now);
+            lot < own.share_beside(&other, now) && !gives_back || other.handicap(&own) > 1
         } else {
             own.handicap(&other) > 1 && own.handle_lost_turn(now)
         };
-        Some(if keeps_turn { first } else { second })
+        if keeps_turn {
+            return Some(first);
+        }
+        own.pass_turn_to(&mut other);
+        Some(second)
     }
 }
 
@@ -89,6 +94,11 @@ impl<'a, F: Fn(usize) -> &'a RefCell<Standing>> Choice<F> {
 fn is_clearly_better(one: &Standing, other: &Standing, now: Duration) -> bool {
     let cost = |own: &Standing, beside| (u64::from(own.common.load()) + 1) * own.handicap(beside);
     cost(other, one) > cost(one, other) * 5 / 4 && one.share_beside(other, now) == 256
+}
+
+/// Whether a request loses nothing by going to `one`.
+fn is_as_good(one: &Standing, other: &Standing, now: Duration) -> bool {
+    one.common.load() <= other.common.load() && one.share_beside(other, now) == 256
 }
 
 #[cfg(test)]

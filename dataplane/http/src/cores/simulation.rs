@@ -70,7 +70,11 @@ fn failed(world: &World, requests: impl Iterator<Item = usize>) -> f64 {
 
 /// The median of a figure over all seeds.
 fn median(name: &str, figure: impl FnMut(u64) -> f64) -> f64 {
-    let mut figures = Vec::from_iter(seeds().map(figure));
+    median_of(name, seeds().map(figure))
+}
+
+fn median_of(name: &str, figures: impl Iterator<Item = f64>) -> f64 {
+    let mut figures = Vec::from_iter(figures);
     figures.sort_by(f64::total_cmp);
     let median = figures[figures.len() / 2];
     println!("{name}: {median:.3}, from {:.3} to {:.3}", figures[0], figures[figures.len() - 1]);

@@ -37,6 +37,8 @@ const SLOW_START: Duration = Duration::from_secs(1);
 const REST: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 /// Up to this share, a silent or failing task gets requests only to show whether it has recovered.
 const TRIAL_SHARE: Share = Share(4);
+/// So many turns that a server has taken from others, or lost to them, are evened out later.
+const MAX_LEAD: i8 = 32;
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Standing {
@@ -54,6 +56,8 @@ pub(crate) struct Standing {
     /// The turns that it has lost since it was last chosen, and those that it may lose.
     lost: u8,
     patience: u8,
+    /// The turns that it has taken from others, less those that it has passed to them.
+    lead: i8,
     chosen: Duration,
     ejection: Ejection,
     ejected_for: Duration,
@@ -226,6 +230,16 @@ impl Standing {
         let turns = Share::FULL.0 / self.kept_share(now).0.clamp(1, Share::FULL.0);
         self.lost = self.lost.saturating_add(turns);
         is_due
+    }
+
+    /// Whether passing a turn to the other makes their shares more even.
+    pub(super) fn leads(&self, other: &Standing) -> bool {
+        self.lead > other.lead + 1
+    }
+
+    pub(super) fn pass_turn_to(&mut self, other: &mut Standing) {
+        self.lead = (self.lead - 1).max(-MAX_LEAD);
+        other.lead = (other.lead + 1).min(MAX_LEAD);
     }
 
     pub(super) fn handle_won_turn(&mut self) {

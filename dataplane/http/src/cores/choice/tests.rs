@@ -78,6 +78,15 @@ fn servers_that_are_about_alike_take_turns() {
 }
 
 #[test]
+fn turns_that_were_passed_on_for_a_moments_load_are_evened_out() {
+    for clients in [4, 8, 16, 32] {
+        let took = |_, lot| (10 * MS + 2 * MS * lot / 1000, true);
+        let shares = Load::new(8).run(clients, 30_000 * MS / clients as u32, took);
+        assert!(is_even(&shares, 0.01), "{clients}: {shares:?}");
+    }
+}
+
+#[test]
 fn new_servers_start_slowly_and_have_an_even_share_after_a_second_despite_noise() {
     for clients in [1, 8, 64] {
         let mut load = Load::new(4);

@@ -23,9 +23,11 @@ fn peak(shape: Shape, seed: u64, load: f64, wish: fn(&mut SmallRng) -> Wish) -> 
 #[test]
 fn a_peak_fails_little_more_than_its_excess_and_nothing_afterwards() {
     let one_client = |random: &mut SmallRng| Wish { client: 1, ..usual(random) };
-    let peaks = Vec::from_iter(seeds().map(|seed| peak(BENCHMARK, seed, 1.5, one_client)));
-    assert!(median("failed at 150 %", |seed| peaks[seed as usize].during) <= 0.375);
-    assert!(median("failed afterwards", |seed| peaks[seed as usize].after) <= 0.004);
+    // Few requests fail afterwards, so the median of a few seeds would be a matter of chance.
+    let seeds = 0..seeds().end.max(21);
+    let peaks = Vec::from_iter(seeds.map(|seed| peak(BENCHMARK, seed, 1.5, one_client)));
+    assert!(median_of("failed at 150 %", peaks.iter().map(|peak| peak.during)) <= 0.375);
+    assert!(median_of("failed afterwards", peaks.iter().map(|peak| peak.after)) <= 0.004);
 }
 
 #[test]
