@@ -84,7 +84,10 @@ impl<'a, F: Fn(usize) -> &'a RefCell<Standing>> Choice<F> {
         if keeps_turn {
             return Some(first);
         }
-        own.pass_turn_to(&mut other);
+        // A new or slow server is meant to get less, and has nothing to make up for.
+        if own.share_beside(&other, now) == 256 && own.handicap(&other) == 1 {
+            own.pass_turn_to(&mut other);
+        }
         Some(second)
     }
 }
