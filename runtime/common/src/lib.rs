@@ -25,6 +25,7 @@ mod mounts;
 mod panics;
 mod paths;
 pub mod programs;
+pub mod repairs;
 mod repeated_errors;
 #[cfg(target_os = "linux")]
 mod round_trip;
