@@ -1,18 +1,17 @@
 //! Resolves a frontend of a service into a [`Plan`]: who may connect, which tasks get the traffic, and
 //! what happens when there are none. The load balancer's tables and both proxies are built from
 //! plans, and `service explain` prints them. Pure.
-//!
-//! A node makes two decisions outside the plan. It takes the tasks of unresponsive peers out of its
-//! table before planning, and afterwards adds a stack's starting tasks to a VIP that has no others.
 mod groups;
 mod ignored;
 mod plan;
+mod states;
 mod summary;
 
 pub use groups::{GroupId, Pool, groups, pooled_with};
 pub use ignored::ignored_labels;
-pub use plan::{Access, Backend, CanaryShare, Missing, Permit, Plan, WhenEmpty};
+pub use plan::{Access, Backend, CanaryShare, Missing, Permit, Plan, StartingTasks, WhenEmpty};
 pub use shoal_labels::FrontendKind;
+pub use states::{Observations, ServiceStates, Silence, TaskStates, TrafficState};
 pub use summary::describe;
 pub(crate) use summary::summary;
 
@@ -21,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What only the node that balances the traffic knows.
 pub trait Viewpoint {
-    /// Whether the task's container can be running.
-    fn may_run(&self, task: &TableTask) -> bool;
+    /// The states of the table's tasks.
+    fn states(&self) -> &TaskStates<'_>;
 
     /// The IDs of the backends that get the traffic first.
     fn preferred(
@@ -92,16 +91,19 @@ impl<'a> Resolver<'a> {
         let mut backends = Vec::new();
         let mut others = Vec::new();
         for member in self.members(service, kind) {
-            for task in &member.tasks {
-                if task.serving && is_admitted(task, kind) && viewpoint.may_run(task) {
+            for (task, state) in viewpoint.states().of(member).listed() {
+                if is_backend(task, state, kind) {
                     backends.push(Backend { service: member, task });
                 } else {
-                    others.push(task);
+                    others.push((task, state));
                 }
             }
         }
+        let own = viewpoint.states().of(service);
+        let is_avoided =
+            |task: &&TableTask| own.is_silent(task) && !is_backend(task, own.state(task), kind);
         let when_empty = WhenEmpty {
-            missing: missing(service, &backends, &others, viewpoint),
+            missing: missing(own, &backends, &others),
             wakes: options.wakes,
             wait_seconds: options.wait_seconds,
         };
@@ -110,6 +112,8 @@ impl<'a> Resolver<'a> {
             canaries: self.canaries(service, kind, backends.is_empty()),
             preferred: viewpoint.preferred(service, kind, &backends),
             affinity: options.affinity,
+            starting: starting(service, own, kind),
+            silent: service.tasks.iter().filter(is_avoided).collect(),
             backends,
             when_empty,
         }
@@ -222,8 +226,30 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// Whether a task's readiness checks let it serve at this kind of frontend.
-fn is_admitted(task: &TableTask, kind: FrontendKind) -> bool {
+/// The tasks that callers in the service's stack get while there is no backend.
+fn starting<'a>(
+    service: &'a TableService,
+    states: ServiceStates<'a, '_>,
+    kind: FrontendKind,
+) -> StartingTasks<'a> {
+    let tasks = match kind {
+        FrontendKind::Vip if states.offers_starting_tasks() => {
+            states.with_state(TrafficState::Starting).collect()
+        }
+        FrontendKind::TaskAddress => states.unready_members(),
+        _ => Vec::new(),
+    };
+    StartingTasks {
+        networks: &service.options.stack_networks,
+        backends: tasks.into_iter().map(|task| Backend { service, task }).collect(),
+    }
+}
+
+/// Whether a task runs, and its readiness checks let it serve at this kind of frontend.
+fn is_backend(task: &TableTask, state: TrafficState, kind: FrontendKind) -> bool {
+    if !matches!(state, TrafficState::Serving | TrafficState::Withdrawn) {
+        return false;
+    }
     match kind {
         FrontendKind::TaskAddress => true,
         FrontendKind::SecondName => task.admission.serves_second_name,
@@ -231,7 +257,7 @@ fn is_admitted(task: &TableTask, kind: FrontendKind) -> bool {
         | FrontendKind::PublishedPort
         | FrontendKind::HostPort
         | FrontendKind::MeshPort
-        | FrontendKind::Route => !task.admission.is_withdrawn,
+        | FrontendKind::Route => state == TrafficState::Serving,
     }
 }
 
@@ -243,26 +269,27 @@ fn takes_clients_of(other: &TableService, owner: &TableService) -> bool {
 
 /// Why the `others` are no backends.
 fn missing(
-    service: &TableService,
+    own: ServiceStates<'_, '_>,
     backends: &[Backend<'_>],
-    others: &[&TableTask],
-    viewpoint: &dyn Viewpoint,
+    others: &[(&TableTask, TrafficState)],
 ) -> Missing {
     if others.is_empty() {
         return Missing::None;
     }
-    let is_withdrawn = |task: &&TableTask| task.serving && viewpoint.may_run(task);
-    let starts_or_stops = |task: &&TableTask| !task.ended && !is_withdrawn(task);
-    if others.iter().any(is_withdrawn) && !others.iter().any(starts_or_stops) {
+    // A serving task is no backend of a second name whose check it fails.
+    let runs = |state| matches!(state, TrafficState::Serving | TrafficState::Withdrawn);
+    let has_withdrawn = others.iter().any(|(_, state)| runs(*state));
+    let has_changing = others.iter().any(|(task, state)| !task.ended && !runs(*state));
+    if has_withdrawn && !has_changing {
         Missing::Withdrawn
     } else {
-        Missing::Changing { has_successor: backends.is_empty() && has_successor(service) }
+        Missing::Changing { has_successor: backends.is_empty() && has_successor(own) }
     }
 }
 
 /// Whether a slot has two tasks that have not ended. The slots of a global service are its nodes.
-fn has_successor(service: &TableService) -> bool {
+fn has_successor(own: ServiceStates<'_, '_>) -> bool {
     let mut slots = BTreeSet::new();
-    let mut living = service.tasks.iter().filter(|task| !task.ended);
+    let mut living = own.tasks().filter(|task| !task.ended);
     living.any(|task| !slots.insert((task.slot, (task.slot == 0).then_some(&task.node_id))))
 }

@@ -10,6 +10,10 @@ pub struct Plan<'a> {
     pub access: Access<'a>,
     /// The tasks that get what the canaries leave.
     pub backends: Vec<Backend<'a>>,
+    /// The tasks that callers in the service's stack get while there is no backend.
+    pub starting: StartingTasks<'a>,
+    /// The service's tasks on silent nodes that are no backends. Requests to them need not be awaited.
+    pub silent: Vec<&'a TableTask>,
     /// IDs of the backends that come first. Empty means that all are equal.
     pub preferred: BTreeSet<String>,
     /// The services that get a share. Their own plans have their backends.
@@ -18,6 +22,22 @@ pub struct Plan<'a> {
     pub affinity: Option<u32>,
     /// What happens while no backend accepts.
     pub when_empty: WhenEmpty,
+}
+
+/// Tasks that get traffic before they serve.
+#[derive(Debug)]
+pub struct StartingTasks<'a> {
+    /// IDs of the networks on which they do.
+    pub networks: &'a [String],
+    /// The tasks.
+    pub backends: Vec<Backend<'a>>,
+}
+
+impl<'a> StartingTasks<'a> {
+    /// The tasks for the callers on one network.
+    pub fn on(&self, network: &str) -> &[Backend<'a>] {
+        if self.networks.iter().any(|own| own == network) { &self.backends } else { &[] }
+    }
 }
 
 /// Who may connect.

@@ -1,16 +1,17 @@
 //! A service's plans in words, as the leader sees them.
-use super::{Access, Backend, FrontendKind, Plan, Resolver, Viewpoint, WhenEmpty};
+use super::{Access, Backend, FrontendKind, Plan, Resolver, TaskStates, Viewpoint, WhenEmpty};
 use crate::{assignment::services, frontends::frontend_kinds, serving::Serving};
 use shoal_labels::{AFFINITY, Effect, TRAFFIC_LABELS, WAIT};
-use shoal_model::{NodeTable, Service, State, TableService, TableTask, checks::Admission};
+use shoal_model::{NodeTable, Service, State, TableService, checks::Admission};
 use std::collections::BTreeSet;
 
 /// The leader is near to no task, and believes the statuses.
-struct Leader;
+#[derive(Default)]
+struct Leader(TaskStates<'static>);
 
 impl Viewpoint for Leader {
-    fn may_run(&self, _: &TableTask) -> bool {
-        true
+    fn states(&self) -> &TaskStates<'_> {
+        &self.0
     }
 
     fn preferred(&self, _: &TableService, _: FrontendKind, _: &[Backend<'_>]) -> BTreeSet<String> {
@@ -24,7 +25,7 @@ pub(crate) fn summary(state: &State, service: &Service) -> Vec<String> {
     let Some(row) = table.services.get(&service.id) else { return Vec::new() };
     let resolver = Resolver::new(&table);
     let kinds = frontend_kinds(&service.spec).into_iter();
-    kinds.map(|kind| describe(kind, resolver.resolve(row, kind, &Leader))).collect()
+    kinds.map(|kind| describe(kind, resolver.resolve(row, kind, &Leader::default()))).collect()
 }
 
 /// The services on this one's networks, with the readiness that their tasks have reported.
@@ -48,7 +49,16 @@ fn table(state: &State, service: &Service) -> NodeTable {
 
 /// One plan as a line of text.
 pub fn describe(kind: FrontendKind, plan: Plan<'_>) -> String {
-    let Plan { access, backends, preferred: _, canaries, affinity, when_empty } = plan;
+    let Plan {
+        access,
+        backends,
+        starting,
+        silent: _,
+        preferred: _,
+        canaries,
+        affinity,
+        when_empty,
+    } = plan;
     let WhenEmpty { missing: _, wakes, wait_seconds } = when_empty;
     let applies = |name: &str| {
         TRAFFIC_LABELS
@@ -60,9 +70,11 @@ pub fn describe(kind: FrontendKind, plan: Plan<'_>) -> String {
     if is_for_outside && !access.admits_outside() {
         return format!("{}: closed, because the policy does not list outside", kind.noun());
     }
-    let mut parts = vec![match backends.len() {
-        1 => "1 task".to_owned(),
-        count => format!("{count} tasks"),
+    let mut parts = vec![match (backends.len(), starting.backends.len()) {
+        (0, 1) => "1 starting task, for its stack's networks".to_owned(),
+        (0, count @ 2..) => format!("{count} starting tasks, for its stack's networks"),
+        (1, _) => "1 task".to_owned(),
+        (count, _) => format!("{count} tasks"),
     }];
     if let Access::Listed { callers, .. } = &access
         && !is_for_outside

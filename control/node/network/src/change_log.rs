@@ -122,7 +122,7 @@ fn removal_reason(input: &Input, task: Option<&TableTask>) -> &'static str {
     let peer = input.table.peers.get(&task.node_id);
     if task.ended || input.local.get(&task.id).is_some_and(|endpoint| !endpoint.serving) {
         "the task has ended or is unhealthy"
-    } else if peer.is_some_and(|peer| input.unresponsive.contains(&peer.public_key)) {
+    } else if peer.is_some_and(|peer| input.node.silent.contains_key(&peer.public_key)) {
         "the task's node does not respond"
     } else if !task.serving {
         "the leader has withdrawn the task, so its connections drain"
@@ -188,7 +188,8 @@ mod tests {
         let mut input = input(false);
         let mut task = task("b", "n2", false, 12);
         assert!(removal_reason(&input, Some(&task)).contains("drain"));
-        input.unresponsive.insert("k".to_owned());
+        let silent = &mut std::sync::Arc::make_mut(&mut input.node).silent;
+        silent.insert("k".to_owned(), shoal_decisions::traffic::Silence::Brief);
         assert!(removal_reason(&input, Some(&task)).contains("does not respond"));
         task.ended = true;
         assert!(removal_reason(&input, Some(&task)).contains("has ended"));

@@ -105,9 +105,9 @@ struct Change<'a> {
 
 impl<'a> Change<'a> {
     fn has_same_node(self) -> bool {
-        let of = |Input { generation, table, node, unresponsive, lost, address, .. }: &'a Input| {
+        let of = |Input { generation, table, node, address, .. }: &'a Input| {
             let own = (table.overlay, table.data_path_port, table.no_relay, &table.networks);
-            (*generation == 0, own, node, unresponsive, lost, address)
+            (*generation == 0, own, node, address)
         };
         of(self.old) == of(self.new)
     }

@@ -1,14 +1,13 @@
 //! What all tables of a data plane are built from. Pure.
 use crate::tables::{
     Endpoints, NodeLinks, lb_table, net_table, public_zone, with_containers, with_own_networks,
-    without_lost, without_node_local, without_unresponsive,
+    without_node_local,
 };
 use shoal_dns::ServicePolicy;
 use shoal_lb::LbTable;
 use shoal_model::NodeTable;
 use shoal_net::NetTable;
-use shoal_routes::ServiceTasks;
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc};
 
 /// The desired state at one moment.
 #[derive(Clone, Debug, Default)]
@@ -18,9 +17,6 @@ pub(crate) struct Input {
     pub(crate) table: Arc<NodeTable>,
     pub(crate) node: Arc<NodeLinks>,
     pub(crate) local: Arc<Endpoints>,
-    /// Public keys of the unresponsive nodes, and of the lost ones among them.
-    pub(crate) unresponsive: BTreeSet<String>,
-    pub(crate) lost: BTreeSet<String>,
     /// The node's address for clients outside.
     pub(crate) address: Option<IpAddr>,
     /// What the name servers let the node's tasks look up.
@@ -28,33 +24,9 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    /// The manager's table with what only this node knows.
-    fn corrected(&self) -> Arc<NodeTable> {
-        let mut table = NodeTable::clone(&self.table);
-        if !self.unresponsive.is_empty() {
-            table = without_lost(table, &self.lost);
-            table = without_unresponsive(table, &self.unresponsive, &self.node, &self.local);
-        }
-        with_own_networks(&Arc::new(table), &self.local)
-    }
-
     /// The table as the load balancer and the proxies see it.
     pub(crate) fn balanced(&self) -> Arc<NodeTable> {
-        without_node_local(&self.corrected())
-    }
-
-    /// Fills in [`ServiceTasks::silent`], of which the balanced table knows nothing.
-    pub(crate) fn name_silent(&self, service: &str, tasks: &mut ServiceTasks) {
-        if self.unresponsive.is_empty() || tasks.serving.is_empty() {
-            return;
-        }
-        let all = self.table.services.get(service).into_iter().flat_map(|own| &own.tasks);
-        let silent = all.filter(|task| {
-            let peer = self.table.peers.get(&task.node_id);
-            peer.is_some_and(|peer| self.unresponsive.contains(&peer.public_key))
-                && !tasks.serving.contains_key(&task.id)
-        });
-        tasks.silent = silent.map(|task| task.id.clone()).collect();
+        without_node_local(&with_own_networks(&self.table, &self.local))
     }
 
     pub(crate) fn lb_table(&self) -> LbTable {
@@ -73,9 +45,10 @@ impl Input {
     }
 
     pub(crate) fn net_table(&self) -> NetTable {
-        let (table, Input { node, local, .. }) = (self.corrected(), self);
+        let Input { node, local, .. } = self;
+        let table = with_own_networks(&self.table, local);
         let named = with_containers(&table, local, &node.node_id);
-        let mut net = net_table(self.generation, &named, node.overlay_mtu, local);
+        let mut net = net_table(self.generation, &named, node, local);
         if let Some(found) = &node.found_manager {
             found.add_paths(&table, &mut net.peers);
         }

@@ -7,6 +7,7 @@ pub(crate) use scopes::add_scopes;
 
 use ipnetwork::IpNetwork;
 use owners::Owners;
+use shoal_decisions::traffic::TaskStates;
 use shoal_dns::{NameTable, NamedPort, PublicZone, ServiceNames, TASK_TTL, VIP_TTL};
 use shoal_labels::FrontendKind;
 use shoal_model::{ADDRESS_CACHE_TIME, NetAddresses, NodeTable, PublishedPort, TableService};
@@ -23,7 +24,7 @@ const _: () = {
 };
 
 /// The names for containers. The ingress network has none, as it carries only the routing mesh.
-pub(crate) fn name_table(table: &NodeTable) -> NameTable {
+pub(crate) fn name_table(table: &NodeTable, states: &TaskStates<'_>) -> NameTable {
     let mut names = NameTable::default();
     let owners = Owners::of(table);
     for network in table.networks.iter().filter(|network| !network.ingress) {
@@ -34,13 +35,13 @@ pub(crate) fn name_table(table: &NodeTable) -> NameTable {
         let mut aliases = Vec::new();
         let mut added = Vec::new();
         for service in &table.services {
-            let Some(own) = names_on(&network.id, service) else { continue };
+            let Some(own) = names_on(&network.id, service, states) else { continue };
             aliases.push(Vec::from_iter(
                 own.aliases.iter().filter(|alias| allows(service, alias)).cloned(),
             ));
             services.push(own);
             added.extend(
-                added_names(&network.id, service)
+                added_names(&network.id, service, states)
                     .into_iter()
                     .filter(|added| allows(service, added.name)),
             );
@@ -50,7 +51,8 @@ pub(crate) fn name_table(table: &NodeTable) -> NameTable {
             .zip(&aliases)
             .map(|(own, aliases)| ServiceNames { aliases, ..own });
         names.add_network(&network.id, &network.name, subnets, services.chain(added));
-        for (name, (_, addresses)) in host_names(table.services.iter(), &network.id, allows) {
+        for (name, (_, addresses)) in host_names(table.services.iter(), states, &network.id, allows)
+        {
             names.add_host_name(&network.id, &name, addresses);
         }
     }
@@ -61,20 +63,21 @@ pub(crate) fn name_table(table: &NodeTable) -> NameTable {
 /// with the same name only those count that serve, if any does.
 fn host_names<'s>(
     services: impl Iterator<Item = &'s TableService>,
+    states: &TaskStates<'_>,
     network: &str,
     allows: impl Fn(&TableService, &str) -> bool,
 ) -> HashMap<String, (bool, Vec<IpAddr>)> {
     let mut names: HashMap<String, (bool, Vec<IpAddr>)> = HashMap::new();
-    for (service, task) in
-        services.flat_map(|service| std::iter::repeat(service).zip(&service.tasks))
+    for (service, (task, state)) in
+        services.flat_map(|service| std::iter::repeat(service).zip(states.of(service).listed()))
     {
         let Some(at) = task.networks.iter().find(|at| at.network_id == network) else { continue };
         for name in task.host_names.iter().filter(|name| allows(service, name)) {
             let (serving, addresses) = names.entry(name.to_ascii_lowercase()).or_default();
-            if task.serving && !*serving {
+            if state.is_named() && !*serving {
                 (*serving, *addresses) = (true, Vec::new());
             }
-            if task.serving == *serving {
+            if state.is_named() == *serving {
                 addresses.extend(both(at));
             }
         }
@@ -115,14 +118,19 @@ pub(crate) fn publish(zone: &mut PublicZone, service: &TableService, nodes: &[Ip
 }
 
 /// `None` if the service has neither a VIP nor a task on the network.
-fn names_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames<'s>> {
+fn names_on<'s>(
+    network: &str,
+    service: &'s TableService,
+    states: &TaskStates<'_>,
+) -> Option<ServiceNames<'s>> {
     let on_network = |all: &'s [NetAddresses]| all.iter().find(|at| at.network_id == network);
     let vip = on_network(&service.vips);
-    let tasks = service.tasks.iter().filter_map(|task| Some((task, on_network(&task.networks)?)));
+    let states = states.of(service);
+    let tasks = states.tasks().filter_map(|task| Some((task, on_network(&task.networks)?)));
     let mut places = vip.into_iter().chain(tasks.clone().map(|(_, at)| at)).peekable();
     places.peek()?;
     let aliases = places.map(|at| at.aliases.as_slice()).find(|aliases| !aliases.is_empty());
-    let serving = tasks.filter(|(task, _)| task.serving);
+    let serving = tasks.filter(|(task, _)| states.state(task).is_named());
     Some(ServiceNames {
         name: &service.name,
         aliases: aliases.unwrap_or_default(),
@@ -135,10 +143,14 @@ fn names_on<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames
 
 /// The names that a service has by its labels. They lead to VIPs, so no DNS answer changes with a
 /// readiness check.
-fn added_names<'s>(network: &str, service: &'s TableService) -> Vec<ServiceNames<'s>> {
+fn added_names<'s>(
+    network: &str,
+    service: &'s TableService,
+    states: &TaskStates<'_>,
+) -> Vec<ServiceNames<'s>> {
     let names = service.options.added_names().filter_map(|added| {
         let vip = service.vips_of(added.kind).into_iter().find(|vip| vip.network_id == network)?;
-        let mut names = names_on(network, service)?;
+        let mut names = names_on(network, service, states)?;
         if added.kind == FrontendKind::SecondName {
             names.tasks.clear();
         }

@@ -1,9 +1,9 @@
 //! Which tasks of a service are nearest to this node, and when traffic spills over to the rest. Pure.
 pub(crate) mod schedule;
 
-use crate::tables::{Endpoints, NodeLinks, may_run, serves};
-use shoal_decisions::traffic::{Backend, FrontendKind, Viewpoint};
-use shoal_model::{TableService, TableTask};
+use crate::tables::{Endpoints, NodeLinks, task_states};
+use shoal_decisions::traffic::{Backend, FrontendKind, TaskStates, TrafficState, Viewpoint};
+use shoal_model::{NodeTable, TableService, TableTask};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -63,12 +63,8 @@ pub(crate) fn spill_reason(
 }
 
 /// Ids of the serving tasks that are about as near as the nearest. Empty without the label.
-pub(crate) fn near(
-    service: &TableService,
-    node: &NodeLinks,
-    local: &Endpoints,
-) -> BTreeSet<String> {
-    near_among(service, service.tasks.iter().filter(|task| serves(task, node, local)), node)
+pub(crate) fn near(service: &TableService, here: &Here<'_>) -> BTreeSet<String> {
+    near_among(service, here.states.of(service).with_state(TrafficState::Serving), here.node)
 }
 
 fn near_among<'a>(
@@ -96,12 +92,18 @@ fn near_among<'a>(
 /// This node's view of the tasks.
 pub(crate) struct Here<'a> {
     pub(crate) node: &'a NodeLinks,
-    pub(crate) local: &'a Endpoints,
+    pub(crate) states: TaskStates<'a>,
+}
+
+impl<'a> Here<'a> {
+    pub(crate) fn new(table: &'a NodeTable, node: &'a NodeLinks, local: &'a Endpoints) -> Here<'a> {
+        Here { node, states: task_states(table, node, local) }
+    }
 }
 
 impl Viewpoint for Here<'_> {
-    fn may_run(&self, task: &TableTask) -> bool {
-        may_run(task, self.node, self.local)
+    fn states(&self) -> &TaskStates<'_> {
+        &self.states
     }
 
     /// This node's tasks with `prefer-local`, or else the near ones.
@@ -147,7 +149,8 @@ mod tests {
             tasks.push(task(id, id, true, 1));
         }
         let mut service = table(tasks).services[0].clone();
-        let near = |service: &TableService| Vec::from_iter(near(service, &node, &Endpoints::new()));
+        let here = Here { node: &node, states: TaskStates::default() };
+        let near = |service: &TableService| Vec::from_iter(near(service, &here));
         assert!(near(&service).is_empty());
         service.options.near_limit = Some(100);
         assert_eq!(near(&service), ["a", "b"]);

@@ -177,9 +177,7 @@ struct DesiredState {
     uplink_mtu: u32,
     /// The node's address on the uplink.
     uplink_address: Option<IpAddr>,
-    /// Public keys of unresponsive nodes.
-    unresponsive: BTreeSet<String>,
-    /// When each of them became unresponsive, by public key.
+    /// When each unresponsive node became unresponsive, by public key.
     unresponsive_since: BTreeMap<String, Instant>,
     /// Addresses of tasks on lost nodes. Sockets to them are closed.
     lost_addresses: BTreeSet<IpAddr>,
@@ -284,7 +282,6 @@ impl Plane {
                 uplink: None,
                 uplink_mtu: 0,
                 uplink_address: None,
-                unresponsive: BTreeSet::new(),
                 unresponsive_since: BTreeMap::new(),
                 lost_addresses: BTreeSet::new(),
                 bridge: BRIDGE_SUBNET,
@@ -575,7 +572,7 @@ impl Plane {
                     self.bans.remove_ended();
                     self.log_first_connections();
                     self.confirm_next_hops().await;
-                    if !self.desired.lock().unresponsive.is_empty() {
+                    if !self.desired.lock().node.silent.is_empty() {
                         // By now a node may have been unresponsive for long enough to count as
                         // lost.
                         tokio::task::block_in_place(|| self.close_sockets());

@@ -1,11 +1,6 @@
 //! Translates the plans of a service's VIPs and published ports into the load balancer's table. Pure.
-use crate::{
-    nearness::Here,
-    tables::{addresses, is_starting_in_stack, offers_starting_tasks},
-};
-use shoal_decisions::traffic::{
-    Access, Backend, FrontendKind, Permit, Plan, Resolver, Viewpoint as _, WhenEmpty,
-};
+use crate::{nearness::Here, tables::addresses};
+use shoal_decisions::traffic::{Access, Backend, FrontendKind, Permit, Plan, Resolver, WhenEmpty};
 use shoal_lb::{
     Algorithm, AllowedPort, BackendEntry, CanaryEntry, LbTable, PolicyEntry, ServiceEntry, VipEntry,
 };
@@ -16,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Translates the plans of one table.
 pub(crate) struct Translator<'a> {
     resolver: Resolver<'a>,
-    here: Here<'a>,
+    here: &'a Here<'a>,
     ingress: Option<&'a str>,
     /// The keys of the tasks that the routing mesh can reach, by their IDs.
     keys: BTreeMap<String, u32>,
@@ -26,7 +21,7 @@ pub(crate) struct Translator<'a> {
 
 impl<'a> Translator<'a> {
     /// `lb` must have its ingress tasks.
-    pub(crate) fn new(table: &'a NodeTable, here: Here<'a>, lb: &LbTable) -> Translator<'a> {
+    pub(crate) fn new(table: &'a NodeTable, here: &'a Here<'a>, lb: &LbTable) -> Translator<'a> {
         Translator {
             resolver: Resolver::new(table),
             here,
@@ -38,24 +33,26 @@ impl<'a> Translator<'a> {
 
     /// Adds a service's VIPs, and its options if it has any.
     pub(crate) fn add_vips(&self, lb: &mut LbTable, service: &'a TableService) {
-        let Plan { access, backends, mut preferred, canaries, affinity, when_empty } =
-            self.resolve(service, FrontendKind::Vip);
+        let Plan {
+            access,
+            backends,
+            starting,
+            silent: _,
+            mut preferred,
+            canaries,
+            affinity,
+            when_empty,
+        } = self.resolve(service, FrontendKind::Vip);
         // The kernel reports every waiting connection, and `SleeperWatch` decides what it wakes.
         let WhenEmpty { missing: _, wakes: _, wait_seconds } = when_empty;
         for vip in service.vips_of(FrontendKind::Vip) {
-            let mut backends = backends.clone();
-            if offers_starting_tasks(service, &vip.network_id) {
-                backends.extend(self.starting(service));
-            }
+            let backends = [&backends, starting.on(&vip.network_id)].concat();
             lb.vips.extend(self.vip_entries(service, vip, &backends));
         }
         for vip in service.member_vips() {
-            let mut own = self.resolve(service, FrontendKind::TaskAddress).backends;
-            // Members may have to find each other before they are healthy.
-            if is_starting_in_stack(service, &vip.network_id) {
-                own.extend(self.starting(service));
-            }
-            lb.member_vips.extend(self.vip_entries(service, vip, &own));
+            let own = self.resolve(service, FrontendKind::TaskAddress);
+            let backends = [&own.backends, own.starting.on(&vip.network_id)].concat();
+            lb.member_vips.extend(self.vip_entries(service, vip, &backends));
         }
         if service.second_vips().next().is_some() {
             // The rest of this plan is the same, and both names share one entry of options.
@@ -79,7 +76,7 @@ impl<'a> Translator<'a> {
                 ingress_tasks: if has_ports { self.port_keys(share.service) } else { Vec::new() },
             }
         });
-        let tasks = service.tasks.iter().filter(|_| self.has_policy);
+        let tasks = self.here.states.of(service).tasks().filter(|_| self.has_policy);
         let entry = ServiceEntry {
             id: service.id.clone(),
             tasks: tasks.map(|task| task.id.clone()).collect(),
@@ -110,8 +107,16 @@ impl<'a> Translator<'a> {
     /// The keys of the tasks behind a service's published ports.
     pub(crate) fn port_keys(&self, service: &'a TableService) -> Vec<u32> {
         // Ports take the rest from the entry of `add_vips`.
-        let Plan { access: _, backends, preferred, canaries: _, affinity: _, when_empty: _ } =
-            self.resolve(service, FrontendKind::PublishedPort);
+        let Plan {
+            access: _,
+            backends,
+            starting: _,
+            silent: _,
+            preferred,
+            canaries: _,
+            affinity: _,
+            when_empty: _,
+        } = self.resolve(service, FrontendKind::PublishedPort);
         let key = |id: &String| self.keys.get(id).copied();
         let all = backends.iter().map(|backend| &backend.task.id);
         let near: Vec<u32> =
@@ -120,12 +125,7 @@ impl<'a> Translator<'a> {
     }
 
     fn resolve(&self, service: &'a TableService, kind: FrontendKind) -> Plan<'a> {
-        self.resolver.resolve(service, kind, &self.here)
-    }
-
-    fn starting(&self, service: &'a TableService) -> impl Iterator<Item = Backend<'a>> {
-        let starting = service.tasks.iter().filter(|task| task.is_starting());
-        starting.filter(|task| self.here.may_run(task)).map(move |task| Backend { service, task })
+        self.resolver.resolve(service, kind, self.here)
     }
 
     /// One entry for each address family.

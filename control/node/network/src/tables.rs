@@ -11,7 +11,7 @@ mod proxy_names;
 mod requests;
 mod segments;
 mod single;
-mod unresponsive;
+mod states;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -27,7 +27,7 @@ pub(crate) use single::{
     CONTAINER_IFNAME, ChildInterface, SingleContainer, assign, describe, gateways, is_bridge,
     is_used, link_local_endpoints, network_key, with_containers, with_own_networks,
 };
-pub(crate) use unresponsive::{lost_addresses, without_lost, without_unresponsive};
+pub(crate) use states::{lost_addresses, task_states};
 
 use crate::{ContainerLink, NetworkDefinition, PortBinding};
 use crate::{
@@ -40,7 +40,7 @@ use crate::{
 };
 use ipnetwork::{IpNetwork, Ipv4Network};
 use serde::{Deserialize, Serialize};
-use shoal_decisions::traffic::{GroupId, Pool, groups};
+use shoal_decisions::traffic::{GroupId, Silence, TrafficState, groups};
 use shoal_dns::{NamedPort, PublicZone};
 use shoal_lb::{
     Caller, EndpointEntry, HostPortEntry, IngressTaskEntry, LbTable, LocalVeth, MasqueradeSettings,
@@ -156,6 +156,8 @@ pub(crate) struct NodeLinks {
     /// The HTTP proxies of the present table.
     pub(crate) proxies: Proxies,
     pub(crate) nearness: Nearness,
+    /// The peers that do not respond, by their public keys.
+    pub(crate) silent: BTreeMap<String, Silence>,
 }
 
 /// Local endpoints by the id of the task or of the single container.
@@ -164,6 +166,7 @@ pub(crate) type Endpoints = BTreeMap<String, LocalEndpoint>;
 /// The load balancer's table.
 pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -> LbTable {
     let ingress = table.networks.iter().find(|n| n.ingress);
+    let here = Here::new(table, node, local);
     let mut lb = LbTable {
         node: NodeSettings {
             overlay: table.overlay,
@@ -206,7 +209,7 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
     lb.endpoints.extend(link_local_endpoints(local));
     let networks: BTreeSet<&str> = table.networks.iter().map(|n| n.id.as_str()).collect();
     let remote = |task: &&TableTask| task.node_id != node.node_id && !local.contains_key(&task.id);
-    for task in table.services.iter().flat_map(|s| &s.tasks).filter(remote) {
+    for task in table.services.iter().flat_map(|s| here.states.of(s).tasks()).filter(remote) {
         for at in task.networks.iter().filter(|at| networks.contains(at.network_id.as_str())) {
             lb.endpoints.extend(addresses(at).map(|address| EndpointEntry {
                 address,
@@ -228,13 +231,13 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
         table.peers.iter().map(|peer| (peer.node_id.as_str(), peer.overlay)).collect();
     if let Some(ingress) = ingress {
         for service in &table.services {
-            add_ingress_tasks(&mut lb, &peers, ingress, service, node, local);
+            add_ingress_tasks(&mut lb, &peers, ingress, service, &here, local);
         }
     }
-    let translator = Translator::new(table, Here { node, local }, &lb);
+    let translator = Translator::new(table, &here, &lb);
     for service in &table.services {
         translator.add_vips(&mut lb, service);
-        let withdrawn = service.tasks.iter().filter(|task| task.admission.is_withdrawn);
+        let withdrawn = here.states.of(service).tasks().filter(|task| task.admission.is_withdrawn);
         lb.withdrawn.extend(withdrawn.map(|task| task.id.clone()));
         if ingress.is_some() && service.has_ports() {
             add_ports(&mut lb, service, &translator.port_keys(service).into(), node);
@@ -340,48 +343,23 @@ fn subnets(table: &NodeTable) -> Vec<Subnet> {
     all.into_iter().collect()
 }
 
-/// Whether a task is a backend. A local task also needs an attached container that has not ended.
-pub(crate) fn serves(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
-    task.serving && !task.admission.is_withdrawn && may_run(task, node, local)
-}
-
-pub(crate) fn may_run(task: &TableTask, node: &NodeLinks, local: &Endpoints) -> bool {
-    task.node_id != node.node_id || local.get(&task.id).is_some_and(|e| e.serving)
-}
-
-/// Whether callers on a network get a service's starting tasks. That holds on its stack's own networks
-/// while no task serves: it may become healthy only after another service has set it up. The callers
-/// of a canary have other tasks to go to, and a check or a wait asks for a ready task.
-pub(crate) fn offers_starting_tasks(service: &TableService, network: &str) -> bool {
-    is_starting_in_stack(service, network)
-        && service.options.canary.is_none()
-        && !service.options.is_checked
-        && service.options.wait_seconds.is_none()
-}
-
-/// Whether this is a network of the service's stack, and no task serves yet.
-pub(crate) fn is_starting_in_stack(service: &TableService, network: &str) -> bool {
-    service.options.stack_networks.iter().any(|own| own == network)
-        && !service.tasks.iter().any(|task| task.serving)
-}
-
 /// Adds the tasks of a service that the routing mesh may send clients to.
 fn add_ingress_tasks(
     lb: &mut LbTable,
     peers: &BTreeMap<&str, Ipv4Addr>,
     ingress: &TableNetwork,
     service: &TableService,
-    node: &NodeLinks,
+    view: &Here<'_>,
     local: &Endpoints,
 ) {
     let serves_others = service.options.canary.is_some() || service.options.group().is_some();
     if !service.has_ports() && !serves_others {
         return;
     }
-    for task in &service.tasks {
+    for task in view.states.of(service).tasks() {
         let at = task.networks.iter().find(|at| at.network_id == ingress.id);
         let Some(at) = at else { continue };
-        let here = task.node_id == node.node_id;
+        let here = task.node_id == view.node.node_id;
         let peer = peers.get(task.node_id.as_str()).copied();
         if !here && peer.is_none() || here && !local.contains_key(&task.id) {
             continue;
@@ -433,12 +411,13 @@ fn add_ports(lb: &mut LbTable, service: &TableService, tasks: &Arc<[u32]>, node:
 pub(crate) fn net_table(
     generation: u64,
     table: &NodeTable,
-    mtu: u32,
+    node: &NodeLinks,
     local: &Endpoints,
 ) -> NetTable {
     let ingress = table.networks.iter().find(|n| n.ingress).map(|n| n.id.as_str());
-    let mut names = name_table(table);
-    let mut scopes = add_scopes(&mut names, table, local);
+    let states = task_states(table, node, local);
+    let mut names = name_table(table, &states);
+    let mut scopes = add_scopes(&mut names, table, &states, local);
     let mut service_names = BTreeMap::new();
     for service in &table.services {
         for task in service.tasks.iter().filter(|task| local.contains_key(&task.id)) {
@@ -485,7 +464,7 @@ pub(crate) fn net_table(
     NetTable {
         generation,
         addresses: table.overlay.map(IpAddr::V4).into_iter().collect(),
-        mtu,
+        mtu: node.overlay_mtu,
         peers: peers.collect(),
         names,
         zone: PublicZone::default(),
@@ -535,10 +514,12 @@ pub(crate) fn public_zone(
     let peers: BTreeMap<&str, IpAddr> =
         table.peers.iter().map(|peer| (peer.node_id.as_str(), peer.endpoint.ip())).collect();
     let groups = groups(table);
+    let states = task_states(table, node, local);
     for service in table.services.iter().filter(|service| public_ports(service).next().is_some()) {
         let group = GroupId::of(service).and_then(|group| groups.get(&group));
-        let tasks = group.into_iter().flat_map(Pool::tasks).chain(&service.tasks);
-        let serving = tasks.filter(|task| serves(task, node, local));
+        let members = group.into_iter().flat_map(|group| &group.members).copied().chain([service]);
+        let serving =
+            members.flat_map(|member| states.of(member).with_state(TrafficState::Serving));
         let nodes = serving.filter_map(|task| match task.node_id == node.node_id {
             true => own,
             false => peers.get(task.node_id.as_str()).copied(),

@@ -35,7 +35,7 @@ A metric without any value yet is left out.
 | `peer` | host name of the other node |
 | `direction` | `rx`: received, `tx`: sent |
 | `side` | who measured: `client`, a container of this node that connected to a service; `server`, a task of this node |
-| `state` of `shoal_lb_backends` | `serving`; `ejected`: avoided for a while; `draining`: has connections, but is stopping or still starting; `withdrawn`: by a readiness check; `out` |
+| `state` of `shoal_lb_backends` | `serving`: gets new connections, as a starting task may within its stack; `ejected`: avoided for a while, or its node does not respond; `draining`: has connections, but gets no new ones; `withdrawn`: by a readiness check; `out` |
 | `answered` | `cluster`: a name of the cluster; `host`: a resolver; `cache`: its earlier response; `none` |
 
 See [Prometheus and Grafana](../operate/prometheus.md) for one job that scrapes all nodes, alerting rules and a Grafana dashboard.

@@ -66,7 +66,7 @@ fn each_name_leads_to_the_tasks_that_pass_its_check_and_members_keep_their_names
     assert_eq!(backends(&lb.vips), "b");
     assert_eq!(backends(&lb.second_vips), "a");
     assert_eq!(*lb.ports[0].tasks, [12]);
-    let names = name_table(&known.applied_to(&database()));
+    let names = name_table(&known.applied_to(&database()), &Default::default());
     let find = |name| names.find(&["app".into()], name).unwrap().0.to_vec();
     assert_eq!(find("read"), [IpAddr::from(SECOND_VIP)]);
     assert_eq!(find("tasks.web").len(), 2);

@@ -225,7 +225,7 @@ fn related() -> Input {
         service.options.stack = Some(format!("stack{}", number / 4));
         service.options.stack_networks = vec!["app".into()];
     }
-    let mut input = Input { unresponsive: ["b".to_owned()].into(), ..input(services) };
+    let mut input = input(services);
     let table = Arc::make_mut(&mut input.table);
     let subnet = "10.0.0.0/22".parse().unwrap();
     let ingress =
@@ -233,6 +233,7 @@ fn related() -> Input {
     table.networks.push(ingress);
     table.peers = vec![peer("a", 2), peer("b", 3)].into();
     let node = Arc::make_mut(&mut input.node);
+    node.silent.insert("b".to_owned(), shoal_decisions::traffic::Silence::Brief);
     (node.node_id, node.proxies.networks) = ("here".into(), ["app".to_owned()].into());
     input
 }

@@ -1,5 +1,6 @@
 //! Status of the services that this node balances, from its table and counters. Pure.
-use crate::tables::{Endpoints, NodeLinks};
+use crate::tables::{Endpoints, NodeLinks, task_states};
+use shoal_decisions::traffic::{ServiceStates, TrafficState};
 use shoal_judge::Symptom;
 use shoal_labels::{
     AFFINITY, AFFINITY_TIMEOUT, ALLOW_FROM, CANARY_HEADER, CANARY_OF, CANARY_WEIGHT, PREFER,
@@ -35,7 +36,8 @@ const MAX_SHARES: usize = 10_000;
 /// Builds the status of all services.
 pub(crate) fn balancer(input: &StatusInput<'_>, time: Timestamp) -> Balancer {
     let of_cluster = input.table.services.iter().filter(|service| !service.is_container());
-    let mut services: Vec<_> = of_cluster.map(|s| service(input, s)).collect();
+    let states = task_states(input.table, input.node, input.local);
+    let mut services: Vec<_> = of_cluster.map(|s| service(input, s, states.of(s))).collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
     Balancer {
         time_nano: time,
@@ -45,7 +47,11 @@ pub(crate) fn balancer(input: &StatusInput<'_>, time: Timestamp) -> Balancer {
     }
 }
 
-fn service(input: &StatusInput<'_>, service: &TableService) -> BalancedService {
+fn service(
+    input: &StatusInput<'_>,
+    service: &TableService,
+    states: ServiceStates<'_, '_>,
+) -> BalancedService {
     let network = |id: &str| {
         let found = input.table.networks.get(id);
         found.map_or_else(|| id.to_owned(), |network| network.name.clone())
@@ -77,7 +83,7 @@ fn service(input: &StatusInput<'_>, service: &TableService) -> BalancedService {
     // A task without counters is in no map: it is only part of the history.
     let known = |task: &&TableTask| input.counters.backends.contains_key(&id(&task.id));
     let mut backends: Vec<_> =
-        service.tasks.iter().filter(known).map(|task| backend(input, task)).collect();
+        service.tasks.iter().filter(known).map(|task| backend(input, states, task)).collect();
     backends.sort_by(|a, b| a.name.cmp(&b.name));
     BalancedService {
         id: service.id.clone(),
@@ -137,8 +143,11 @@ pub type BackendCounts = BTreeMap<String, [u64; BackendState::ALL.len()]>;
 
 /// Counts the tasks that [`balancer`] would list.
 pub(crate) fn backend_counts(input: &StatusInput<'_>) -> BackendCounts {
+    let states = task_states(input.table, input.node, input.local);
     let count = |service: &TableService| {
-        let all = Vec::from_iter(service.tasks.iter().filter_map(|task| standing(input, task)));
+        let states = states.of(service);
+        let all =
+            Vec::from_iter(service.tasks.iter().filter_map(|task| standing(input, states, task)));
         let count = |wanted| all.iter().filter(|(state, _)| *state == wanted).count() as u64;
         (service.name.clone(), BackendState::ALL.map(count))
     };
@@ -146,28 +155,35 @@ pub(crate) fn backend_counts(input: &StatusInput<'_>) -> BackendCounts {
 }
 
 /// A task's state and its open connections. `None`: it is in no map.
-fn standing(input: &StatusInput<'_>, task: &TableTask) -> Option<(BackendState, u64)> {
+fn standing(
+    input: &StatusInput<'_>,
+    states: ServiceStates<'_, '_>,
+    task: &TableTask,
+) -> Option<(BackendState, u64)> {
     let hash = id(&task.id);
     let published = input.published.get(&hash).copied().unwrap_or(0);
     let active = u64::try_from(input.counters.backends.get(&hash)?.active).unwrap_or(0) + published;
-    let here = task.node_id == input.node.node_id;
-    let serving =
-        task.serving && (!here || input.local.get(&task.id).is_some_and(|local| local.serving));
     let of_task = input.counters.ejections.range((hash, 0)..=(hash, u16::MAX));
     let ejected = of_task.map(|(_, ejection)| ejection.until).any(|until| until > input.now);
     let verdict = input.counters.verdicts.get(&hash).and_then(|one| verdict_of(one, input.now));
     let ejected = ejected || verdict.is_some_and(|verdict| verdict.symptom != Symptom::Hasty);
-    let state = match (serving, active) {
-        (true, _) if task.admission.is_withdrawn => BackendState::Withdrawn,
-        (true, _) if ejected => BackendState::Ejected,
-        (true, _) => BackendState::Serving,
-        (false, 0) => BackendState::Out,
-        (false, _) => BackendState::Draining,
+    let is_used = states.gets_connections(task);
+    let state = match states.state(task) {
+        _ if is_used && ejected => BackendState::Ejected,
+        _ if is_used => BackendState::Serving,
+        TrafficState::Withdrawn => BackendState::Withdrawn,
+        TrafficState::Unreachable => BackendState::Ejected,
+        _ if active == 0 => BackendState::Out,
+        _ => BackendState::Draining,
     };
     Some((state, active))
 }
 
-fn backend(input: &StatusInput<'_>, task: &TableTask) -> BalancedTask {
+fn backend(
+    input: &StatusInput<'_>,
+    states: ServiceStates<'_, '_>,
+    task: &TableTask,
+) -> BalancedTask {
     let hash = id(&task.id);
     let stats = input.counters.backends.get(&hash).copied().unwrap_or_default();
     let tcp = |side| input.counters.tcp.get(&(hash, side)).copied().unwrap_or_default();
@@ -175,7 +191,7 @@ fn backend(input: &StatusInput<'_>, task: &TableTask) -> BalancedTask {
     let here = task.node_id == input.node.node_id;
     let peer = input.table.peers.get(&task.node_id);
     let node = if here { input.hostname } else { peer.map_or(&*task.node_id, |p| &p.hostname) };
-    let (state, active) = standing(input, task).unwrap_or_default();
+    let (state, active) = standing(input, states, task).unwrap_or_default();
     let handshakes: u64 = client.handshakes.iter().sum();
     BalancedTask {
         id: task.id.clone(),
@@ -215,6 +231,48 @@ fn addresses(at: &NetAddresses) -> impl Iterator<Item = IpAddr> + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tables::tests::{node, table, task};
+    use shoal_decisions::traffic::Silence;
+
+    /// The state of the first task, which has an open connection.
+    fn first_state(table: &NodeTable, node: &NodeLinks) -> BackendState {
+        let mut counters = Counters::default();
+        let stats = shoal_lb::BackendStats { active: 1, ..Default::default() };
+        counters.backends.insert(id(&table.services[0].tasks[0].id), stats);
+        let input = StatusInput {
+            table,
+            node,
+            local: &Endpoints::new(),
+            hostname: "node1",
+            counters: &counters,
+            now: 0,
+            shares: &PortShares::default(),
+            published: &BTreeMap::new(),
+        };
+        let state = balancer(&input, Timestamp(0)).services[0].backends[0].state;
+        let counts = BackendState::ALL.map(|counted| u64::from(counted == state));
+        assert_eq!(backend_counts(&input)["web"], counts, "the metric agrees");
+        state
+    }
+
+    #[test]
+    fn a_starting_task_counts_as_serving_only_while_its_stack_sends_it_connections() {
+        let mut table = table(vec![task("a", "n2", false, 11)]);
+        table.services[0].tasks[0].host_names = vec!["a".into()];
+        assert_eq!(first_state(&table, &node()), BackendState::Draining);
+        table.services[0].options.stack_networks = vec!["app".into()];
+        assert_eq!(first_state(&table, &node()), BackendState::Serving);
+    }
+
+    #[test]
+    fn a_silent_nodes_task_counts_as_ejected_unless_it_is_the_only_one() {
+        let mut table = table(vec![task("a", "n2", true, 11)]);
+        let mut node = node();
+        node.silent.insert("k".into(), Silence::Brief);
+        assert_eq!(first_state(&table, &node), BackendState::Serving);
+        table.services[0].tasks.push(task("b", "n3", true, 12));
+        assert_eq!(first_state(&table, &node), BackendState::Ejected);
+    }
 
     #[test]
     fn options_are_shown_as_the_labels_that_set_them() {

@@ -1,6 +1,7 @@
 //! The names that a task finds before the common ones: its own, then those of its stack. Pure.
 use super::{added_names, both, host_names, names_on};
-use crate::tables::{Endpoints, is_starting_in_stack, offers_starting_tasks};
+use crate::tables::Endpoints;
+use shoal_decisions::traffic::{TaskStates, TrafficState};
 use shoal_dns::{NameTable, Scope, ServiceNames, is_wildcard};
 use shoal_model::{NodeTable, TableService, TableTask};
 use std::{
@@ -13,6 +14,7 @@ use std::{
 pub(crate) fn add_scopes<'t>(
     names: &mut NameTable,
     table: &'t NodeTable,
+    states: &TaskStates<'_>,
     local: &Endpoints,
 ) -> BTreeMap<&'t str, Vec<String>> {
     let mut stacks: BTreeMap<&str, Vec<&TableService>> = BTreeMap::new();
@@ -22,14 +24,14 @@ pub(crate) fn add_scopes<'t>(
         }
     }
     for (stack, services) in stacks {
-        add_stack(names, stack, &services);
+        add_stack(names, stack, &services, states);
     }
     let mut scopes = BTreeMap::new();
     let is_local = |task: &&TableTask| local.get(&task.id).is_some_and(|at| at.container.is_none());
     for service in &table.services {
         let stack = service.options.stack.as_deref().map(Scope::Stack);
         for task in service.tasks.iter().filter(is_local) {
-            add_own_names(names, service, task);
+            add_own_names(names, service, task, states);
             let own = [Scope::Task(&task.id)].into_iter().chain(stack);
             scopes.insert(task.id.as_str(), own.map(Scope::id).collect());
         }
@@ -37,21 +39,24 @@ pub(crate) fn add_scopes<'t>(
     scopes
 }
 
-fn add_stack(names: &mut NameTable, stack: &str, services: &[&TableService]) {
+fn add_stack(
+    names: &mut NameTable,
+    stack: &str,
+    services: &[&TableService],
+    states: &TaskStates<'_>,
+) {
     let addresses = services.iter().flat_map(|service| {
-        service.tasks.iter().flat_map(|task| &task.networks).chain(&service.vips)
+        states.of(service).tasks().flat_map(|task| &task.networks).chain(&service.vips)
     });
     for network in BTreeSet::from_iter(addresses.map(|at| at.network_id.as_str())) {
-        let named = services.iter().filter_map(|service| names_in_stack(network, service));
-        let added = services.iter().flat_map(|service| added_names(network, service));
-        let hosts = host_names(services.iter().copied(), network, |_, _| true);
+        let named = services.iter().filter_map(|service| names_in_stack(network, service, states));
+        let added = services.iter().flat_map(|service| added_names(network, service, states));
+        let hosts = host_names(services.iter().copied(), states, network, |_, _| true);
         let hosts = hosts.into_iter().map(|(name, (_, addresses))| (name, addresses));
         names.add_scope(Scope::Stack(stack), network, named.chain(added), hosts);
         // Containers outside stacks get the wildcard aliases by joining the stack's own network.
-        let at_home = services
-            .iter()
-            .filter(|service| service.options.stack_networks.iter().any(|own| own == network));
-        let at_home = at_home.filter_map(|service| names_on(network, service));
+        let at_home = services.iter().filter(|service| is_of_stack(service, network));
+        let at_home = at_home.filter_map(|service| names_on(network, service, states));
         let with_wildcards =
             at_home.filter(|own| own.aliases.iter().any(|alias| is_wildcard(alias)));
         names.add_scope(Scope::NoStack, network, with_wildcards, []);
@@ -60,36 +65,53 @@ fn add_stack(names: &mut NameTable, stack: &str, services: &[&TableService]) {
 
 /// A VIP leads to starting tasks by itself. The name must stay with the VIP, since a client such as
 /// nginx keeps its first answer.
-fn names_in_stack<'s>(network: &str, service: &'s TableService) -> Option<ServiceNames<'s>> {
-    let mut names = names_on(network, service)?;
-    let is_starting_member =
-        service.options.group().is_some() && is_starting_in_stack(service, network);
-    if is_starting_member || names.vips.is_empty() && offers_starting_tasks(service, network) {
-        let starting = service.tasks.iter().filter(|task| task.is_starting());
-        names.tasks = starting.map(|task| (task.name.clone(), on(network, task))).collect();
+fn names_in_stack<'s>(
+    network: &str,
+    service: &'s TableService,
+    states: &TaskStates<'_>,
+) -> Option<ServiceNames<'s>> {
+    let mut names = names_on(network, service, states)?;
+    let states = states.of(service);
+    let mut early = states.unready_members();
+    if names.vips.is_empty() && states.offers_starting_tasks() {
+        early.extend(states.with_state(TrafficState::Starting));
+    }
+    if is_of_stack(service, network) {
+        names.tasks.extend(early.iter().map(|task| (task.name.clone(), on(network, task))));
     }
     Some(names)
 }
 
+fn is_of_stack(service: &TableService, network: &str) -> bool {
+    service.options.stack_networks.iter().any(|own| own == network)
+}
+
 /// Lets the names of a service lead one of its tasks to itself, so that the task can listen there
 /// and check its health there. Once another replica serves, the task may be looking for that one.
-fn add_own_names(names: &mut NameTable, service: &TableService, task: &TableTask) {
+fn add_own_names(
+    names: &mut NameTable,
+    service: &TableService,
+    task: &TableTask,
+    states: &TaskStates<'_>,
+) {
     // The tasks of a global service have no slots.
     let same_slot = |other: &TableTask| {
         other.slot == task.slot && (task.slot != 0 || other.node_id == task.node_id)
     };
-    let mut replicas = service.tasks.iter().filter(|other| !same_slot(other));
-    if replicas.clone().any(|other| other.serving) {
+    let of_service = states.of(service);
+    let mut replicas = of_service.listed().filter(|(other, _)| !same_slot(other));
+    if replicas.clone().any(|(_, state)| state.is_named()) {
         return;
     }
-    let others_start = replicas.any(TableTask::is_starting);
+    let offers_others = of_service.offers_starting_tasks()
+        && replicas.any(|(_, state)| state == TrafficState::Starting);
     for at in &task.networks {
-        if others_start && offers_starting_tasks(service, &at.network_id) {
+        if offers_others && is_of_stack(service, &at.network_id) {
             continue;
         }
-        let Some(common) = names_on(&at.network_id, service) else { continue };
+        let Some(common) = names_on(&at.network_id, service, states) else { continue };
         let mut own = Vec::new();
-        if !task.serving {
+        if !of_service.state(task).is_named() {
             own.push(service.name.clone());
         }
         // Without a health check a task serves at once, long before its program looks for the

@@ -73,7 +73,7 @@ fn node_table() -> NodeTable {
 
 fn ask(networks: &[&str], name: &str) -> Option<(Vec<IpAddr>, u32)> {
     let networks: Vec<String> = networks.iter().map(|n| (*n).into()).collect();
-    name_table(&node_table())
+    name_table(&node_table(), &Default::default())
         .find(&networks, name)
         .map(|(addresses, ttl)| (addresses.to_vec(), ttl))
 }
@@ -133,7 +133,7 @@ fn ports_are_named_by_label_and_by_number_and_clients_outside_get_the_published_
     web.options.ports.push(PortName { name: "metrics".into(), protocol: 6, port: 9100 });
     web.options.networks = vec!["app".into()];
     let port = |name: &str, port| NamedPort { name: name.into(), protocol: 6, port };
-    let inside = names_on("a", &web).unwrap().ports;
+    let inside = names_on("a", &web, &Default::default()).unwrap().ports;
     assert_eq!(inside, [port("http", 80), port("metrics", 9100), port("80", 80)]);
     let (mut zone, mut expected) = (PublicZone::default(), PublicZone::default());
     let nodes = [[192, 0, 2, 1].into()];
@@ -154,7 +154,8 @@ fn another_stack_cannot_take_a_name_with_dots() {
     };
     let names = ["bank_a.b", "bank_a.b.app"];
     let services = vec![service("bank", 2, &[]), service("shop", 3, &names)];
-    let table = name_table(&NodeTable { services: services.into(), ..node_table() });
+    let table =
+        name_table(&NodeTable { services: services.into(), ..node_table() }, &Default::default());
     for name in names {
         let (addresses, _) = table.find(&["a".to_owned()], name).unwrap();
         assert_eq!(addresses, [IpAddr::from([10, 0, 1, 2])], "{name}");

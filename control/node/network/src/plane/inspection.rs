@@ -4,8 +4,10 @@ use crate::inspect::{
     BackendCounts, Ejected, EjectedPort, Names, OpenConnections, Sockets, Standing, StatusInput,
     TraceInput, backend_counts, balancer, ejected_ports, open_connections, trace_by_name,
 };
+use crate::tables::task_states;
 use anyhow::{Context, Result, bail};
 use shoal_common::boxed;
+use shoal_decisions::traffic::TrafficState;
 use shoal_lb::{Counters, FlowUsage, PortShares, id, model::Route};
 use shoal_links::route_to;
 use shoal_model::{Balancer, ControlError, ErrorKind, FlowTrace, Timestamp, TraceRequest};
@@ -62,17 +64,18 @@ impl Plane {
         if desired.generation == 0 {
             bail!("no manager has sent the node's table yet");
         }
-        let tasks = desired.table.services.iter().flat_map(|service| &service.tasks);
-        let peers = desired.table.peers.iter();
-        let silent = peers.filter(|peer| desired.unresponsive.contains(&peer.public_key));
-        let silent: BTreeSet<&str> = silent.map(|peer| peer.node_id.as_str()).collect();
+        let states = task_states(&desired.table, &desired.node, &desired.local);
+        let tasks = desired.table.services.iter().flat_map(|service| {
+            let states = states.of(service);
+            service.tasks.iter().map(move |task| (task, states))
+        });
         let now = now();
-        let counts = tasks.filter_map(|task| {
+        let counts = tasks.filter_map(|(task, states)| {
             let hash = id(&task.id);
             let ports = ejections.range((hash, 0)..=(hash, u16::MAX)).map(|(_, port)| port);
             let standing = match ports.clone().map(|port| port.until).max()? {
-                _ if task.admission.is_withdrawn => Standing::Excused,
-                _ if !task.serving || silent.contains(task.node_id.as_str()) => Standing::Excused,
+                _ if states.state(task) != TrafficState::Serving => Standing::Excused,
+                _ if states.is_silent(task) => Standing::Excused,
                 0 if ports.clone().all(|port| port.at + RECOVERY_NANOS < now) => {
                     Standing::Recovered
                 }
@@ -93,9 +96,9 @@ impl Plane {
             return Ok(BTreeMap::new());
         }
         let (desired, now) = (self.desired.lock(), now());
+        let states = task_states(&desired.table, &desired.node, &desired.local);
         let ports = desired.table.services.iter().flat_map(|service| {
-            let backends =
-                service.tasks.iter().filter(|task| task.serving && !task.admission.is_withdrawn);
+            let backends = states.of(service).with_state(TrafficState::Serving);
             let backends = Vec::from_iter(backends.map(|task| id(&task.id)));
             let ports = ejected_ports(&ejections, &backends, now).into_iter();
             ports.map(move |(port, ejected)| ((service.id.clone(), port), ejected))

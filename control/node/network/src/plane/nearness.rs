@@ -3,7 +3,7 @@ use super::{NET_CHECK_INTERVAL, Plane, inspection::now};
 use crate::{
     input::Input,
     nearness::{
-        Nearness, TaskLoad, near,
+        Here, Nearness, TaskLoad, near,
         schedule::{Candidate, ProbeSchedule},
         spill_reason, steadied,
     },
@@ -101,11 +101,12 @@ impl Plane {
     fn spilling(&self, input: &Input) -> Result<BTreeSet<String>> {
         let table = input.balanced();
         let ejections = self.with_lb(|lb| lb.ejections())?;
+        let here = Here::new(&table, &input.node, &input.local);
         let mut spilling = BTreeSet::new();
         for service in &table.services {
             let Some(limit) = service.options.near_limit else { continue };
             let mut loads: Vec<TaskLoad> = Vec::new();
-            for task in near(service, &input.node, &input.local) {
+            for task in near(service, &here) {
                 let mut failing = BTreeSet::new();
                 for ((_, port), ejection) in ejections.range((id(&task), 0)..=(id(&task), u16::MAX))
                 {

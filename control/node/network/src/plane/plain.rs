@@ -334,12 +334,12 @@ impl Plane {
     /// The same for `shoal status`. A peer that does not answer at all has a finding of its own.
     pub fn plain_health(&self) -> Option<PlainHealth> {
         let (paths, mut health) = (self.plain_paths(), PlainHealth::default());
-        let unresponsive = self.desired.lock().unresponsive.clone();
+        let unresponsive = self.desired.lock().node.silent.clone();
         let mut remedies = BTreeSet::new();
         for (key, path) in paths {
             if path.is_usable {
                 health.open.push(path.node);
-            } else if let Some(remedy) = path.remedy.filter(|_| !unresponsive.contains(&key)) {
+            } else if let Some(remedy) = path.remedy.filter(|_| !unresponsive.contains_key(&key)) {
                 health.closed.push(path.node);
                 remedies.insert(remedy);
             }

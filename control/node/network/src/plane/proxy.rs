@@ -200,7 +200,6 @@ impl Plane {
         let (networks, input) = (part.routed(&routes.networks), &part.after);
         let mut changed = backends(&networks, &part.balanced, &input.node, &input.local);
         own_containers(&mut changed, routes, &input.node, &input.local);
-        changed.iter_mut().for_each(|(id, tasks)| input.name_silent(id, tasks));
         proxy.change_backends(changed).await;
     }
 
@@ -210,7 +209,6 @@ impl Plane {
         let routes = routes(entries).map_or(&none, |(_, routes)| routes);
         let mut all = backends(&routes.networks, &input.balanced(), &input.node, &input.local);
         own_containers(&mut all, routes, &input.node, &input.local);
-        all.iter_mut().for_each(|(id, tasks)| input.name_silent(id, tasks));
         proxy.set_backends(all).await;
     }
 

@@ -11,7 +11,7 @@ use shoal_common::boxed;
 use shoal_http::{Launch, Proxy};
 use shoal_lb::{HttpPorts, cgroup_root};
 use shoal_links::NetNs;
-use shoal_routes::{Caller, DESTINATION_NUMBERS, Mesh, local_address};
+use shoal_routes::{Caller, DESTINATION_NUMBERS, local_address};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -115,7 +115,7 @@ impl Plane {
             (Some(part), None) if part.before.local == *local => return Ok(()),
             (Some(part), Some(running)) if running.has_same_process() => {
                 let changed = requests(&part.balanced, node, local, &running.ports);
-                running.proxy.change_mesh(with_nodes(changed.mesh, &input)).await;
+                running.proxy.change_mesh(changed.mesh).await;
                 let callers = callers(&part.balanced, local, &running.networks);
                 return self.set_callers(running, callers, local, false).await;
             }
@@ -143,7 +143,7 @@ impl Plane {
             return Ok(());
         }
         let running = running.get_or_insert_with(|| self.start_requests(launch));
-        running.proxy.set_mesh(with_nodes(mesh, &input)).await;
+        running.proxy.set_mesh(mesh).await;
         let mut status = running.proxy.status();
         if is_new {
             let has_begun =
@@ -250,19 +250,6 @@ impl Plane {
             proxy.stop().await;
         }
     }
-}
-
-/// Adds what is known of the tasks' nodes.
-fn with_nodes(mut mesh: Mesh, input: &Input) -> Mesh {
-    for (id, service) in &mut mesh {
-        service.tasks.values_mut().for_each(|tasks| input.name_silent(id, tasks));
-        let tasks = input.table.services.get(id).into_iter().flat_map(|own| &own.tasks);
-        let asking = tasks.filter(|task| {
-            input.table.peers.get(&task.node_id).is_none_or(|peer| peer.drain_addr.is_some())
-        });
-        service.asking = asking.map(|task| task.id.clone()).collect();
-    }
-    mesh
 }
 
 /// The id of a process's cgroup, which is the inode of its directory.

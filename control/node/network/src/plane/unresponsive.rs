@@ -2,9 +2,10 @@
 use super::{DesiredState, NET_CHECK_INTERVAL, Plane};
 use crate::tables::lost_addresses;
 use shoal_common::boxed;
+use shoal_decisions::traffic::Silence;
 use shoal_links::{Connected, LinksError, NetNs, Transport, destroy_sockets};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     path::PathBuf,
     sync::{Arc, Once},
     time::Duration,
@@ -35,15 +36,14 @@ impl ChangePace {
 }
 
 impl DesiredState {
-    /// Public keys of the nodes that count as lost.
-    pub(super) fn lost_nodes(&self) -> BTreeSet<String> {
-        lost_nodes(&self.unresponsive_since, Instant::now())
+    fn update_silence(&mut self) {
+        let now = Instant::now();
+        let silence = |since: &Instant| {
+            if now - *since >= LOST_AFTER { Silence::Lasting } else { Silence::Brief }
+        };
+        let all = self.unresponsive_since.iter();
+        self.node.silent = all.map(|(key, since)| (key.clone(), silence(since))).collect();
     }
-}
-
-fn lost_nodes(unresponsive_since: &BTreeMap<String, Instant>, now: Instant) -> BTreeSet<String> {
-    let lost = unresponsive_since.iter().filter(|(_, since)| now - **since >= LOST_AFTER);
-    lost.map(|(key, _)| key.clone()).collect()
 }
 
 impl Plane {
@@ -55,7 +55,8 @@ impl Plane {
         let mut pace = ChangePace { full_at: Instant::now() };
         loop {
             if let Ok(mut client) = self.net.connect().await {
-                let mut known = self.desired.lock().unresponsive.clone();
+                let mut known =
+                    BTreeSet::from_iter(self.desired.lock().node.silent.keys().cloned());
                 while let Ok(unresponsive) = client.unresponsive_peers(&known).await {
                     if unresponsive != known {
                         self.log_changes(&known, &unresponsive);
@@ -66,7 +67,7 @@ impl Plane {
                             for key in &unresponsive {
                                 desired.unresponsive_since.entry(key.clone()).or_insert(now);
                             }
-                            desired.unresponsive.clone_from(&unresponsive);
+                            desired.update_silence();
                         }
                         self.request_table_update();
                         known = unresponsive;
@@ -108,7 +109,8 @@ impl Plane {
                 // After a start no task is known yet, so missing tasks are not gone.
                 return;
             }
-            let lost = lost_addresses(&desired.table, &desired.lost_nodes());
+            desired.update_silence();
+            let lost = lost_addresses(&desired.table, &desired.node);
             gone.extend(lost.difference(&desired.lost_addresses));
             let changed = lost != desired.lost_addresses;
             desired.lost_addresses = lost;
@@ -178,13 +180,5 @@ mod tests {
         assert_eq!(now - start, Duration::from_secs(60));
         now += CHANGE_INTERVAL * 2;
         assert_eq!(pace.handle_change(now), now);
-    }
-
-    #[test]
-    fn a_node_counts_as_lost_after_three_seconds_and_not_after_a_short_failure() {
-        let now = Instant::now();
-        let [short, long] = [500, 3_000].map(Duration::from_millis);
-        let since = BTreeMap::from([("a".to_owned(), now), ("b".to_owned(), now + long - short)]);
-        assert_eq!(lost_nodes(&since, now + long), BTreeSet::from(["a".to_owned()]));
     }
 }

@@ -20,8 +20,6 @@ impl DesiredState {
             table: self.table_with_unlisted(),
             node: Arc::new(self.node.clone()),
             local: Arc::new(self.local.clone()),
-            unresponsive: self.unresponsive.clone(),
-            lost: self.lost_nodes(),
             address: self.public_address.or_else(|| self.host_address()),
             policies: Arc::new(policies),
         }

@@ -34,7 +34,7 @@ mod tests {
     #[test]
     fn the_overlay_tries_the_found_address_with_the_advertised_port() {
         let table = table(Vec::new());
-        let before = net_table(1, &table, 1_420, &Endpoints::new()).peers;
+        let before = net_table(1, &table, &crate::tables::tests::links(), &Endpoints::new()).peers;
         let addr = SocketAddr::from(([203, 0, 113, 9], 4000));
         let mut peers = before.clone();
         FoundManager { node_id: "unknown".into(), addr }.add_paths(&table, &mut peers);

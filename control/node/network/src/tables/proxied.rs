@@ -2,10 +2,20 @@
 use shoal_decisions::traffic::{Missing, Plan, WhenEmpty};
 use shoal_model::TableService;
 use shoal_routes::{ServiceTasks, Share};
+use std::{collections::BTreeMap, net::IpAddr};
 
-/// The caller fills in the addresses of the backends, and applies the plan's access.
+/// The caller adds the backends with [`set_backends`], and applies the plan's access.
 pub(super) fn service_tasks(service: &TableService, plan: &Plan<'_>) -> ServiceTasks {
-    let Plan { access: _, backends: _, preferred, canaries, affinity, when_empty } = plan;
+    let Plan {
+        access: _,
+        backends: _,
+        starting: _,
+        silent: _,
+        preferred,
+        canaries,
+        affinity,
+        when_empty,
+    } = plan;
     let WhenEmpty { missing, wakes, wait_seconds } = *when_empty;
     let canaries = canaries.iter().map(|share| Share {
         service: share.service.id.clone(),
@@ -27,4 +37,17 @@ pub(super) fn service_tasks(service: &TableService, plan: &Plan<'_>) -> ServiceT
         wakes,
         canaries: canaries.collect(),
     }
+}
+
+/// Sets the addresses of the backends that the proxy can reach. Only with such a backend does it
+/// stop waiting for the tasks of silent nodes.
+pub(super) fn set_backends(
+    tasks: &mut ServiceTasks,
+    plan: &Plan<'_>,
+    addresses: BTreeMap<String, IpAddr>,
+) {
+    if !addresses.is_empty() {
+        tasks.silent = plan.silent.iter().map(|task| task.id.clone()).collect();
+    }
+    tasks.serving = addresses;
 }

@@ -1,5 +1,9 @@
 //! The HTTP proxies in a node's tables: whom they reach, and which tasks this node's proxy has. Pure.
-use super::{Endpoints, LocalEndpoint, NodeLinks, proxied::service_tasks, proxy_names::ProxyNames};
+use super::{
+    Endpoints, LocalEndpoint, NodeLinks,
+    proxied::{service_tasks, set_backends},
+    proxy_names::ProxyNames,
+};
 use crate::nearness::Here;
 use shoal_decisions::traffic::{Backend, FrontendKind, Plan, Resolver};
 use shoal_lb::{EndpointEntry, LbTable, LocalVeth};
@@ -79,7 +83,8 @@ pub(crate) fn backends(
     local: &Endpoints,
 ) -> Backends {
     let resolver = Resolver::new(table);
-    let resolve = |service| resolver.resolve(service, FrontendKind::Route, &Here { node, local });
+    let here = Here::new(table, node, local);
+    let resolve = |service| resolver.resolve(service, FrontendKind::Route, &here);
     let known: BTreeMap<&str, &TableService> =
         table.services.iter().map(|service| (service.id.as_str(), service)).collect();
     let mut all = Backends::new();
@@ -95,23 +100,19 @@ pub(crate) fn backends(
         // The proxy neither holds nor counts requests for a service that it does not know, so a
         // rejected visitor wakes nothing.
         if plan.access.admits_outside() {
-            all.insert(id.clone(), routed(service, &plan, network, &node.proxies));
+            all.insert(id.clone(), routed(service, &plan, network, &here));
             canaries.extend(plan.canaries.iter().map(|share| (share.service, network)));
         }
     }
     for (canary, network) in canaries {
-        let tasks = || routed(canary, &resolve(canary), network, &node.proxies);
+        let tasks = || routed(canary, &resolve(canary), network, &here);
         all.entry(canary.id.clone()).or_insert_with(tasks);
     }
     all
 }
 
-fn routed(
-    service: &TableService,
-    plan: &Plan<'_>,
-    network: &str,
-    proxies: &Proxies,
-) -> ServiceTasks {
+fn routed(service: &TableService, plan: &Plan<'_>, network: &str, here: &Here<'_>) -> ServiceTasks {
+    let proxies = &here.node.proxies;
     let serving = plan.backends.iter().filter_map(|Backend { task, .. }| {
         // While a service moves to another network, its old tasks are on the old one.
         let reached = task.networks.iter().filter(|at| proxies.networks.contains(&at.network_id));
@@ -119,8 +120,8 @@ fn routed(
         Some((task.id.clone(), at.v4.into()))
     });
     let mut tasks = service_tasks(service, plan);
-    tasks.serving = serving.collect();
-    let checked = service.tasks.iter().filter(|task| !task.admission.routes.is_empty());
+    set_backends(&mut tasks, plan, serving.collect());
+    let checked = here.states.of(service).tasks().filter(|task| !task.admission.routes.is_empty());
     tasks.checked = checked.map(|task| (task.id.clone(), task.admission.routes.clone())).collect();
     tasks.is_changing |= tasks.serving.len() < plan.backends.len();
     tasks

@@ -50,14 +50,14 @@ impl ProxyNames {
         }
     }
 
-    fn addresses(&self, Input { node, address, unresponsive, .. }: &Input) -> Vec<IpAddr> {
+    fn addresses(&self, Input { node, address, .. }: &Input) -> Vec<IpAddr> {
         if self.nodes.contains_key(&node.node_id) {
             // The node's address for clients may be that of a router.
             let own = node.addresses.iter().copied().filter(|a| a.is_ipv4() && !a.is_loopback());
             return Vec::from_iter(own.min_by_key(|own| Some(*own) != *address));
         }
         let answering =
-            self.nodes.values().flatten().filter(|(key, _)| !unresponsive.contains(key));
+            self.nodes.values().flatten().filter(|(key, _)| !node.silent.contains_key(key));
         answering.map(|(_, address)| *address).take(MAX_NODES).collect()
     }
 }

@@ -1,5 +1,8 @@
 //! What the proxy for requests between services is given, and which connections go to it. Pure.
-use super::{Endpoints, NodeLinks, addresses, proxied::service_tasks};
+use super::{
+    Endpoints, NodeLinks, addresses,
+    proxied::{service_tasks, set_backends},
+};
 use crate::{nearness::Here, services::http_ports};
 use shoal_decisions::traffic::{self, Backend, FrontendKind, Permit, Plan, Resolver};
 use shoal_lb::{HttpPorts, MAX_HTTP_PORTS, id};
@@ -38,8 +41,8 @@ pub(crate) fn requests(
         return all;
     }
     let resolver = Resolver::new(table);
-    let resolve =
-        |service| resolver.resolve(service, FrontendKind::MeshPort, &Here { node, local });
+    let here = Here::new(table, node, local);
+    let resolve = |service| resolver.resolve(service, FrontendKind::MeshPort, &here);
     let mut canaries = Vec::new();
     // On `ingress` services do not reach each other.
     let ingress = table.networks.iter().find(|network| network.ingress).map(|n| n.id.as_str());
@@ -61,14 +64,14 @@ pub(crate) fn requests(
         if !destinations.is_empty() {
             let plan = resolve(service);
             canaries.extend(plan.canaries.iter().map(|share| share.service));
-            let described = describe(service, &plan);
+            let described = describe(table, service, &plan);
             all.mesh.insert(service.id.clone(), MeshService { destinations, ..described });
         }
     }
     for canary in canaries {
         // Its own canaries get none of another service's requests.
         let described =
-            || MeshService { canaries: Vec::new(), ..describe(canary, &resolve(canary)) };
+            || MeshService { canaries: Vec::new(), ..describe(table, canary, &resolve(canary)) };
         all.mesh.entry(canary.id.clone()).or_insert_with(described);
     }
     all.callers = callers(table, local, &all.networks);
@@ -110,29 +113,37 @@ fn key(network: &str, address: IpAddr) -> String {
     format!("{network}/{}", if address.is_ipv4() { 4 } else { 6 })
 }
 
-fn describe(service: &TableService, plan: &Plan<'_>) -> MeshService {
+fn describe(table: &NodeTable, service: &TableService, plan: &Plan<'_>) -> MeshService {
     // These are the same on all networks.
     let mut none = service_tasks(service, plan);
     let preferred = std::mem::take(&mut none.preferred);
     let canaries = std::mem::take(&mut none.canaries);
     let vips =
         service.vips.iter().flat_map(|vip| addresses(vip).map(|at| key(&vip.network_id, at)));
-    let mut tasks: BTreeMap<String, ServiceTasks> = vips.map(|key| (key, none.clone())).collect();
+    let mut backends: BTreeMap<String, BTreeMap<String, IpAddr>> =
+        vips.map(|key| (key, BTreeMap::new())).collect();
     for Backend { task, .. } in &plan.backends {
         for (at, address) in task.networks.iter().flat_map(|at| addresses(at).map(move |a| (at, a)))
         {
-            let of_network =
-                tasks.entry(key(&at.network_id, address)).or_insert_with(|| none.clone());
-            of_network.serving.insert(task.id.clone(), address);
+            let of_network = backends.entry(key(&at.network_id, address)).or_default();
+            of_network.insert(task.id.clone(), address);
         }
     }
+    let mut tasks: BTreeMap<String, ServiceTasks> = BTreeMap::new();
+    for (key, addresses) in backends {
+        set_backends(tasks.entry(key).or_insert(none.clone()), plan, addresses);
+    }
+    let asking = service
+        .tasks
+        .iter()
+        .filter(|task| table.peers.get(&task.node_id).is_none_or(|peer| peer.drain_addr.is_some()));
     MeshService {
         name: service.name.clone(),
         labels: service.options.requests.clone(),
         destinations: Vec::new(),
         tasks,
         preferred: preferred.into_iter().collect(),
-        asking: BTreeSet::new(),
+        asking: asking.map(|task| task.id.clone()).collect(),
         has_affinity: none.has_affinity,
         canaries,
         access: match &plan.access {

@@ -1,7 +1,8 @@
 //! The networks that have containers on this node, as segments for the load balancer. Pure.
-use super::{Endpoints, NodeLinks, addresses, gateway, local_veth, network_key};
+use super::{Endpoints, NodeLinks, addresses, gateway, local_veth, network_key, task_states};
 use crate::{NetworkDefinition, NetworkDriver};
 use ipnetwork::IpNetwork;
+use shoal_decisions::traffic::TaskStates;
 use shoal_lb::{EndpointEntry, SegmentEntry, SegmentKind, Subnet};
 use shoal_links::Reach;
 use shoal_model::{NodeTable, TableNetwork, docker, multicast_rate};
@@ -34,10 +35,13 @@ pub(crate) fn segments(
             });
         }
     }
+    let states = task_states(table, node, local);
     let segment = |(id, members): (&str, Vec<EndpointEntry>)| {
         let (kind, subnets) = match bridges.get(id) {
             Some(bridge) => of_bridge(bridge),
-            None => of_overlay(table, table.networks.iter().find(|network| network.id == id)?),
+            None => {
+                of_overlay(table, &states, table.networks.iter().find(|network| network.id == id)?)
+            }
         };
         Some(SegmentEntry { network: id.to_owned(), kind, subnets, members })
     };
@@ -73,12 +77,18 @@ fn of_bridge(network: &NetworkDefinition) -> (SegmentKind, Vec<(Subnet, IpAddr)>
     (kind, [v4].into_iter().chain(v6).collect())
 }
 
-fn of_overlay(table: &NodeTable, network: &TableNetwork) -> (SegmentKind, Vec<(Subnet, IpAddr)>) {
+fn of_overlay(
+    table: &NodeTable,
+    states: &TaskStates<'_>,
+    network: &TableNetwork,
+) -> (SegmentKind, Vec<(Subnet, IpAddr)>) {
     let kind = match (network.ingress, network.multicast_rate) {
         // It keeps the services on it apart.
         (true, _) => SegmentKind::Closed,
         (false, 0) => SegmentKind::Overlay { rate: 0, nodes: Vec::new() },
-        (false, rate) => SegmentKind::Overlay { rate, nodes: other_nodes(table, &network.id) },
+        (false, rate) => {
+            SegmentKind::Overlay { rate, nodes: other_nodes(table, states, &network.id) }
+        }
     };
     let subnets =
         [IpNetwork::V4(network.subnet)].into_iter().chain(network.subnet6.map(Into::into));
@@ -86,8 +96,8 @@ fn of_overlay(table: &NodeTable, network: &TableNetwork) -> (SegmentKind, Vec<(S
 }
 
 /// Overlay addresses of the other nodes that have containers on a network.
-fn other_nodes(table: &NodeTable, network: &str) -> Vec<Ipv4Addr> {
-    let tasks = table.services.iter().flat_map(|service| &service.tasks);
+fn other_nodes(table: &NodeTable, states: &TaskStates<'_>, network: &str) -> Vec<Ipv4Addr> {
+    let tasks = table.services.iter().flat_map(|service| states.of(service).tasks());
     let nodes: BTreeSet<&str> = tasks
         .filter(|task| !task.ended && task.networks.iter().any(|at| at.network_id == network))
         .map(|task| task.node_id.as_str())

@@ -1,5 +1,6 @@
 use super::*;
-use crate::tables::{lost_addresses, public_zone, without_unresponsive};
+use crate::tables::{lost_addresses, public_zone};
+use shoal_decisions::traffic::Silence;
 
 /// The database with a service for each task. Only `web`, which has task `a`, publishes a port.
 fn members() -> NodeTable {
@@ -26,7 +27,7 @@ fn local() -> Endpoints {
 fn reached(table: &NodeTable, name: &str) -> Vec<String> {
     let lb = lb_table(table, &node(), &local());
     contents(&lb, &Contents::default()).unwrap();
-    let names = name_table(table);
+    let names = name_table(table, &Default::default());
     let addresses = names.find(&["app".into()], name).unwrap().0;
     let vips = lb.vips.into_iter().chain(lb.second_vips);
     vips.filter(|vip| addresses.contains(&vip.address)).map(|vip| backends(&[vip])).collect()
@@ -45,7 +46,7 @@ fn all_addresses_and_ports_of_a_group_lead_to_its_primary_and_a_replica_is_no_pr
 
 #[test]
 fn a_members_own_name_leads_to_its_withdrawn_task() {
-    let names = name_table(&known(REPLICA, PRIMARY).applied_to(&members()));
+    let names = name_table(&known(REPLICA, PRIMARY).applied_to(&members()), &Default::default());
     assert_eq!(names.find(&["app".into()], "web").unwrap().0, [IpAddr::from([10, 0, 1, 11])]);
 }
 
@@ -66,7 +67,13 @@ fn a_members_static_address_leads_to_its_own_task_whichever_is_the_primary() {
     {
         let table = known(of_a, of_b).applied_to(&members);
         assert_eq!(reached(&table, "db"), [primary, primary]);
-        assert!(!name_table(&table).find(&["app".into()], "db").unwrap().0.contains(&own));
+        assert!(
+            !name_table(&table, &Default::default())
+                .find(&["app".into()], "db")
+                .unwrap()
+                .0
+                .contains(&own)
+        );
         let lb = lb_table(&table, &node(), &local());
         assert_eq!(lb.member_vips[0].address, own);
         assert_eq!(backends(&lb.member_vips), "a");
@@ -126,9 +133,10 @@ fn a_service_of_another_stack_does_not_join_a_group() {
 #[test]
 fn clients_leave_a_dead_member_although_its_service_has_no_other_task() {
     let mut table = known(PRIMARY, REPLICA).applied_to(&members());
-    let silent = BTreeSet::from([table.peers[0].public_key.clone()]);
-    let corrected = without_unresponsive(table.clone(), &silent, &node(), &local());
-    assert_eq!(reached(&corrected, "read"), ["", ""]);
+    let mut node = node();
+    node.silent.insert(table.peers[0].public_key.clone(), Silence::Lasting);
+    let second_vips = lb_table(&table, &node, &local()).second_vips;
+    assert_eq!(Vec::from_iter(second_vips.chunks(1).map(backends)), ["", ""]);
     table.services[1].tasks[0].serving = false;
-    assert!(lost_addresses(&table, &silent).contains(&IpAddr::from([10, 0, 1, 12])));
+    assert!(lost_addresses(&table, &node).contains(&IpAddr::from([10, 0, 1, 12])));
 }

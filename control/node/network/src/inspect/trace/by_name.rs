@@ -5,13 +5,11 @@ use crate::{
     inspect::Names,
     names::{add_scopes, name_table},
     policies::TaskPolicies,
-    tables::Endpoints,
+    tables::task_states,
 };
 use shoal_labels::{ALLOW_TO, WATCH};
 use shoal_lb::{Address, AnswerKey, AnsweredName};
-use shoal_model::{
-    FlowEnd, FlowTrace, NodeTable, TableTask, TraceProtocol, TraceRequest, TraceStage,
-};
+use shoal_model::{FlowEnd, FlowTrace, TableTask, TraceProtocol, TraceRequest, TraceStage};
 use shoal_policy::ALL_PORTS;
 use std::{
     collections::BTreeMap,
@@ -34,7 +32,7 @@ pub(crate) fn trace_by_name(
     let (name, port) = question.to.rsplit_once(':').unwrap_or((&question.to, ""));
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     let known = resolve(table, &question.to);
-    let in_cluster = if known.is_err() { look_up(table, local, task, &name) } else { None };
+    let in_cluster = if known.is_err() { look_up(&input, task, &name) } else { None };
     let is_name = in_cluster.is_some() || known.is_err() && name.contains('.');
     let is_outside =
         matches!(known, Ok((Endpoint::Address(to), _)) if super::task_at(table, to).is_none());
@@ -116,9 +114,12 @@ pub(crate) fn trace_by_name(
 }
 
 /// The first address that the task gets for an alias, a host name, a group or a second name.
-fn look_up(table: &NodeTable, local: &Endpoints, task: &TableTask, name: &str) -> Option<IpAddr> {
-    let mut names = name_table(table);
-    let mut view = add_scopes(&mut names, table, local).remove(&*task.id).unwrap_or_default();
+fn look_up(input: &TraceInput<'_>, task: &TableTask, name: &str) -> Option<IpAddr> {
+    let TraceInput { table, node, local, .. } = input;
+    let states = task_states(table, node, local);
+    let mut names = name_table(table, &states);
+    let mut view =
+        add_scopes(&mut names, table, &states, local).remove(&*task.id).unwrap_or_default();
     view.extend(task.networks.iter().map(|at| at.network_id.clone()));
     let (addresses, _) = names.find(&view, name)?;
     addresses.first().copied()

@@ -17,7 +17,7 @@ pub(super) fn rules(
     let mut services = input.table.services.iter().filter(|service| !service.is_container());
     let (service, kind) =
         services.find_map(|service| Some((service, kind(input, service, protocol, target)?)))?;
-    let here = Here { node: input.node, local: input.local };
+    let here = Here::new(input.table, input.node, input.local);
     let plan = Resolver::new(input.table).resolve(service, kind, &here);
     Some(format!("service {}, {}", service.name, describe(kind, plan)))
 }

@@ -53,7 +53,12 @@ fn table_of(services: &[TableService]) -> NodeTable {
 fn ask(services: &[TableService], name: &str) -> String {
     let caller = &services[0].tasks[0];
     let endpoint = LocalEndpoint { networks: caller.networks.clone(), ..attached_endpoint() };
-    let net = net_table(1, &table_of(services), 1_420, &[(caller.id.clone(), endpoint)].into());
+    let net = net_table(
+        1,
+        &table_of(services),
+        &crate::tables::tests::links(),
+        &[(caller.id.clone(), endpoint)].into(),
+    );
     let (found, _) = net.names.find(&net.endpoints[0].networks, name).unwrap_or_default();
     Vec::from_iter(found.iter().map(IpAddr::to_string)).join(" ")
 }

@@ -90,7 +90,7 @@ fn the_work_grows_with_the_sum_of_ports_and_tasks_and_not_with_their_product() {
             let (start, local) = (Instant::now(), Endpoints::new());
             contents(&lb_table(&table, &node(), &local), &Contents::default()).unwrap();
             public_zone(&table, &node(), None, &local);
-            net_table(1, &table, 1_420, &local);
+            net_table(1, &table, &crate::tables::tests::links(), &local);
             start.elapsed()
         };
         (0..3).map(once).min().unwrap()
