@@ -7,6 +7,8 @@
 //!    │ slow                          └───────────────────┼─┴─────┴──────┘ the symptom returns
 //!    └───────────────────────────────────────────────────┘
 //! ```
+//!
+//! A silent task takes one more step, at 1/16.
 use crate::{Channel, Share, Symptom, Verdict};
 use std::time::Duration;
 
@@ -15,6 +17,9 @@ const MIN_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The share with which a trial begins.
 const FIRST_SHARE: Share = Share(2);
+/// The same for a silent task. Each request that it gets before the verdict returns is lost, and costs
+/// its client a whole timeout.
+const FIRST_SHARE_IF_SILENT: Share = Share(1);
 /// A hasty task is one of two candidates twice as often as its equal share, and always has less
 /// load. Winning a little under half of those turns leaves it at most an equal share.
 const HASTY_SHARE: Share = Share(7);
@@ -113,7 +118,8 @@ impl Sentence {
             if held < pause {
                 return Past::Keep;
             }
-            self.set(FIRST_SHARE, 0, now);
+            let is_silent = self.symptom == Symptom::Silent;
+            self.set(if is_silent { FIRST_SHARE_IF_SILENT } else { FIRST_SHARE }, 0, now);
             return Past::Forget;
         }
         match evidence.sign {

@@ -73,6 +73,21 @@ fn a_task_in_trouble_is_avoided_and_reported_and_later_gets_its_share_back_gradu
 }
 
 #[test]
+fn a_dead_task_costs_few_datagrams_even_where_its_load_does_not_count() {
+    const RUNS: u64 = 20;
+    let scene =
+        Scene { replicas: 6, workers: 2, rate: 72.0, patience: 2.0, source: Source::Datagrams };
+    let mut failed = 0.0;
+    for seed in 0..RUNS {
+        let mut world = World::new(scene, seed);
+        world.ignores_load = true;
+        with_first(&mut world, 3.0, healthy);
+        failed += with_first(&mut world, 20.0, |_| Fate::Ignore).failed_percent() / RUNS as f64;
+    }
+    assert!(failed < 2.5, "{failed} %");
+}
+
+#[test]
 fn failing_fast_earns_no_more_than_an_equal_share_even_from_the_start() {
     for seed in 0..2 * SEEDS {
         let scene = scene(seed, 2, 0.4);

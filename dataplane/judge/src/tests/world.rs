@@ -120,6 +120,8 @@ pub(super) struct World {
     ends: BTreeMap<(u64, u64), End>,
     /// Requests a second that one further client sends to the first replica, and their fate.
     pub(super) pest: Option<(f64, Fate)>,
+    /// Whether load does not count, as for datagrams at a published port.
+    pub(super) ignores_load: bool,
 }
 
 impl World {
@@ -134,6 +136,7 @@ impl World {
             open: [0; NAMES.len()],
             ends: BTreeMap::new(),
             pest: None,
+            ignores_load: false,
         }
     }
 
@@ -178,7 +181,8 @@ impl World {
         let rank = |replica: usize, compares_loads: bool| {
             let verdict = self.nodes[node].verdicts.get(NAMES[replica]);
             let verdict = verdict.filter(|one| compares_loads || one.symptom != Symptom::Hasty);
-            (verdict.is_some_and(|one| !one.share.admits(lot)), self.open[replica])
+            let load = if self.ignores_load { 0 } else { self.open[replica] };
+            (verdict.is_some_and(|one| !one.share.admits(lot)), load)
         };
         let best = if rank(second, true) < rank(first, true) { second } else { first };
         let (is_avoided, _) = rank(best, true);
