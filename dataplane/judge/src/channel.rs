@@ -396,7 +396,7 @@ impl Comparison<'_> {
         }
     }
 
-    /// A task's losses in a window, if they may be added to those of its other channels.
+    /// A task's losses in a window, if they may be added to its losses in other channels.
     pub(crate) fn rare_losses(&self, task: &str, window: usize) -> Option<Contrast> {
         let sums = self.tasks.get(task)?;
         let window = window.min(sums.span);

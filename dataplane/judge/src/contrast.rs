@@ -15,15 +15,15 @@ const CHANCE_ON_TRIAL: f64 = 0.02;
 const RARE_SHARE: f64 = 0.02;
 const MIN_EVENTS_FOR_RARITY: u64 = 10;
 
-/// The events of a task in one window, and those of its peers.
+/// The events of a task in one window, and its peers' events.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Contrast {
     pub(crate) own: Ratio,
     /// The peers' events in the same window.
     pub(crate) meanwhile: Ratio,
-    /// Those in the next shorter one, since the task's history may cover little more.
+    /// The peers' events in the next shorter window, since the task's history may cover little more.
     pub(crate) shorter: Ratio,
-    /// Those in their whole history.
+    /// The peers' events in their whole history.
     pub(crate) ever: Ratio,
 }
 
