@@ -7,6 +7,7 @@
 //! | `access` | tokens and API certificates that expire |
 //! | `versions` | nodes of different versions |
 //! | `reports` | disks, clocks, certificates, paths and ejected tasks, which only the nodes know |
+//! | `repairs` | what a node has repaired on its host, or cannot repair |
 //! | `leader_clock` | a leader's clock that contradicts the state |
 //! | `unanswering` | running tasks that are frozen, and ports at which no task accepts connections |
 //! | `traffic` | tasks that nodes avoid, services whose clients give up, replicas without work |
@@ -51,6 +52,7 @@ mod paths;
 mod plain;
 mod policies;
 mod ports;
+mod repairs;
 mod reports;
 mod requests;
 mod returns;

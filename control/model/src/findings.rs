@@ -64,6 +64,8 @@ pub enum Fault {
     TokenExpires,
     /// A node cannot apply its table of services and networks.
     DataPlaneFailed,
+    /// A node has repaired its interfaces, programs, rules, files or helper processes.
+    NodeRepaired,
     /// A node's proxy for requests between services does not work.
     RequestsUnbalanced,
     /// A port between nodes is closed.

@@ -136,7 +136,7 @@ pub use network_requests::{
 };
 pub use node_health::{
     EjectedTask, FailingPort, FaultyPath, FrozenBy, FrozenTask, KeptPort, NearlyFullDisk,
-    NodeHealth, Overload, PathFault,
+    NodeHealth, Overload, PathFault, RepairedObject, UnrepairedObject,
 };
 pub use objects::{
     AttachmentRequest, Availability, Cluster, ContainerAttachment, EndpointState, Grace,

@@ -68,11 +68,51 @@ pub struct NodeHealth {
     /// Why its containers' requests to HTTP ports are not balanced one by one; empty if they are.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub requests_error: String,
+    /// What it has repaired on its host in the last minutes, the latest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub repairs: Vec<RepairedObject>,
+    /// What it cannot repair.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unrepaired: Vec<UnrepairedObject>,
+}
+
+/// One of Shoal's objects on a host, which the node has repaired.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RepairedObject {
+    /// The object, as in "the interface shoal0".
+    pub object: String,
+    /// What was wrong the last time.
+    pub cause: String,
+    /// How often it was repaired.
+    pub times: u32,
+    /// When it was last repaired.
+    pub at: Timestamp,
+    /// Whether the failures that nodes still remember of this node's traffic may be due to it.
+    pub explains_failures: bool,
+}
+
+/// One of Shoal's objects on a host, which the node has repeatedly failed to set up.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnrepairedObject {
+    /// The object.
+    pub object: String,
+    /// Why the last attempt has failed.
+    pub error: String,
 }
 
 impl NodeHealth {
     /// Maximum length of each list.
     pub const MAX_ENTRIES: usize = 16;
+
+    /// Whether the node's own state explains why traffic to or from its tasks fails.
+    pub fn explains_failures(&self) -> bool {
+        self.overload.is_some()
+            || !self.data_plane_error.is_empty()
+            || !self.unrepaired.is_empty()
+            || self.repairs.iter().any(|repair| repair.explains_failures)
+    }
 
     /// Replaces the paths and the overload with what `overlay` shows.
     pub fn set_overlay(&mut self, overlay: &Overlay, now: Timestamp) {

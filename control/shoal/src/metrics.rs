@@ -12,6 +12,7 @@ mod lookups;
 mod node;
 #[cfg(test)]
 mod page;
+mod repairs;
 mod requests;
 mod responses;
 mod usage;
@@ -92,6 +93,7 @@ fn text(membership: &Membership) -> String {
     let api_end = block_in_place(|| membership.api_tls()?.end());
     let api = Some(access::certificate(&Families(&registry), api_end));
     let build = Some(of_build(&Families(&registry)));
+    let repairs = Some(repairs::of_repairs(&Families(&registry)));
     let (traffic, now) = (membership.traffic(), Instant::now());
     let pairs = Some(of_pairs(&Families(&registry), &mut traffic.pairs.lock(), now));
     let spans =
@@ -100,7 +102,7 @@ fn text(membership: &Membership) -> String {
         &Families(&registry),
         &block_in_place(|| disks::read(membership.data_root())),
     ));
-    for result in [gathered, used, disks, of_cluster, findings, api, build, pairs, spans]
+    for result in [gathered, used, disks, of_cluster, findings, api, build, repairs, pairs, spans]
         .into_iter()
         .flatten()
     {

@@ -43,6 +43,7 @@ pub(super) fn of_node(name: &str, health: &NodeHealth, now: Timestamp) -> Vec<Fi
     let mut found: Vec<Finding> =
         health.disks.iter().map(|disk| nearly_full(&object, name, disk)).collect();
     found.extend(super::scrapes::findings(name, health));
+    found.extend(super::repairs::findings(&object, health));
     found.extend(super::oom_kills::findings(name, health));
     found.extend(super::firewall::findings(name, &health.firewall));
     found.extend(health.plain.iter().flat_map(|plain| super::plain::findings(&object, plain)));
@@ -159,13 +160,13 @@ fn root_certificate(end: Timestamp, now: Timestamp) -> Finding {
 }
 
 /// Whether it is the task's own fault if this node gets no answer from it. It is not if one of their
-/// nodes is down or overloaded, or if the path between them has a problem.
+/// nodes is down, overloaded or damaged, or if the path between them has a problem.
 pub(super) fn is_to_blame(state: &State, reports: &HealthReports, task: &Task, by: &Node) -> bool {
     let Some(own) = task.occupied_node().and_then(|id| state.nodes.get(id)) else { return false };
     let reaches = |from: &Node, to: &Node| {
         let mut faulty = reports.get(&from.id).into_iter().flat_map(|health| &health.paths);
         from.status.state == NodeState::Ready
-            && reports.get(&from.id).is_none_or(|health| health.overload.is_none())
+            && reports.get(&from.id).is_none_or(|health| !health.explains_failures())
             && !faulty.any(|path| {
                 !path.uses_tls && Some(&path.public_key) == to.overlay.public_key.as_ref()
             })

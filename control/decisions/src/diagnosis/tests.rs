@@ -535,6 +535,36 @@ const CASES: &[Case] = &[
         "no proxy runs",
     ),
     (
+        "a node that has repaired an interface",
+        |s| s.report("c", |h| h.repairs = vec![repair(1)]),
+        Severity::Notice,
+        Fault::NodeRepaired,
+        "node host-c",
+        "restored the interface shoal0 (set down)",
+    ),
+    (
+        "a node whose repairs another program undoes",
+        |s| s.report("c", |h| h.repairs = vec![repair(5)]),
+        Severity::Warning,
+        Fault::NodeRepaired,
+        "node host-c",
+        "shoal0 (set down, 5 times)",
+    ),
+    (
+        "a node that cannot repair an interface",
+        |s| {
+            let unrepaired = shoal_model::UnrepairedObject {
+                object: "the interface shoal-host".into(),
+                error: "no memory".into(),
+            };
+            s.report("c", |h| h.unrepaired = vec![unrepaired.clone()]);
+        },
+        Severity::Critical,
+        Fault::DataPlaneFailed,
+        "node host-c",
+        "cannot restore the interface shoal-host: no memory",
+    ),
+    (
         "a node that cannot apply its table",
         |s| s.report("c", |h| h.data_plane_error = "load balancer: full".to_owned()),
         Severity::Critical,
@@ -543,6 +573,17 @@ const CASES: &[Case] = &[
         "load balancer: full",
     ),
 ];
+
+/// A recent repair that has interrupted traffic.
+fn repair(times: u32) -> shoal_model::RepairedObject {
+    shoal_model::RepairedObject {
+        object: "the interface shoal0".into(),
+        cause: "set down".into(),
+        times,
+        at: Timestamp(5),
+        explains_failures: true,
+    }
+}
 
 /// A disk that is nearly full.
 pub(super) fn disk(used_percent: u8, full: bool) -> NearlyFullDisk {

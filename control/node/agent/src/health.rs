@@ -7,6 +7,9 @@ mod ejections;
 mod forecast;
 mod frozen;
 mod ports;
+mod repairs;
+
+pub use repairs::recent_repairs;
 
 use crate::container::task_of;
 use ejections::Ejections;
@@ -214,6 +217,7 @@ impl HealthMonitor {
         }
         reading.traffic.keep_only(&plane.traffic_troubles());
         reading.plain = plane.plain_health();
+        reading.repairs = recent_repairs();
         if plane.last_error().is_empty() {
             (reading.data_plane_error, reading.data_plane_failed_since) = (String::new(), None);
         }
@@ -259,6 +263,8 @@ impl HealthMonitor {
             data_plane_failed_since: Some(now).filter(|_| !data_plane_error.is_empty()),
             data_plane_error,
             requests_error: plane.requests_error().unwrap_or_default(),
+            repairs: recent_repairs(),
+            unrepaired: Vec::new(),
         };
         reading.set_overlay(&plane.suspect_paths(), now);
         reading
@@ -424,6 +430,8 @@ fn withdraw(report: &mut NodeHealth, reading: &NodeHealth) -> bool {
     rest.failing_ports.retain(|one| reading.failing_ports.contains(one));
     rest.traffic.keep_only(&reading.traffic);
     rest.plain.clone_from(&reading.plain);
+    rest.repairs.clone_from(&reading.repairs);
+    rest.unrepaired.clone_from(&reading.unrepaired);
     let has_changed = rest != *report;
     *report = rest;
     has_changed

@@ -52,7 +52,7 @@ mod unneeded;
 pub use agent::{Agent, AgentConfig, uplink};
 pub use assembler::{AssignmentAssembler, AssignmentUpdate};
 pub use follower::{Follower, FollowerConfig};
-pub use health::nearly_full_disk;
+pub use health::{nearly_full_disk, recent_repairs};
 pub use join::{JoinChecks, Joined, join, renew};
 pub use leaving::leave_without_agent;
 pub use oom_kills::oom_kills;

@@ -133,6 +133,7 @@ impl Membership {
             api_certificate_ends: block_in_place(|| self.api_tls()?.near_end(now())),
             oom_kills: shoal_agent::oom_kills(&self.host.runtime, now()),
             firewall: self.host.plane.firewall_health(),
+            repairs: shoal_agent::recent_repairs(),
             ..NodeHealth::default()
         };
         let health = member.as_ref().map_or_else(alone, |member| member.agent.health());

@@ -59,7 +59,12 @@ const COLUMNS: &str = "| metric | type | meaning | what to do |\n|---|---|---|--
 const OLD_NAME: &str = "The same as ";
 
 /// What to do about a metric.
-const ADVICE: [(&str, &str); 27] = [
+const ADVICE: [(&str, &str); 28] = [
+    (
+        "shoal_node_repairs_total",
+        "Keeps rising: another program undoes the [repairs](../operate/repairs.md). `shoal status` \
+         names the object.",
+    ),
     (
         "shoal_http_certificate_end_seconds",
         "Near: `shoal http certificates` says why it is not renewed.",
@@ -338,6 +343,7 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     replicas(families, &BTreeMap::new())?;
     super::disks::space(families, &[])?;
     of_build(families)?;
+    super::repairs::of_repairs(families)?;
     of_pairs(families, &mut Default::default(), std::time::Instant::now())?;
     of_spans(families, None)?;
     of_status(families, &Default::default())

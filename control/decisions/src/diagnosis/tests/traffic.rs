@@ -35,6 +35,23 @@ fn a_task_is_not_blamed_for_a_lossy_path() {
 }
 
 #[test]
+fn a_task_is_not_blamed_while_a_repair_of_its_node_explains_its_failures() {
+    for explains_failures in [true, false] {
+        let mut scene = Scene::healthy();
+        let tasks = scene.world.tasks("web");
+        let on_b = tasks.into_iter().find(|task| task.occupied_node() == Some("b"));
+        let task = on_b.unwrap().id.clone();
+        let avoided = AvoidedTask { task, reason: AvoidedFor::Silence, since: Timestamp(5) };
+        scene.report("a", |health| health.traffic.avoided.push(avoided));
+        let repair = shoal_model::RepairedObject { explains_failures, ..repair(1) };
+        scene.report("b", |health| health.repairs.push(repair));
+        let faults = Vec::from_iter(scene.findings().iter().map(|found| found.fault));
+        assert!(faults.contains(&Fault::NodeRepaired));
+        assert_eq!(faults.contains(&Fault::BackendEjected), !explains_failures);
+    }
+}
+
+#[test]
 fn the_mesh_is_a_remedy_for_overload_only_if_clients_do_not_use_it_yet() {
     for is_proxied in [false, true] {
         let mut scene = Scene::healthy();

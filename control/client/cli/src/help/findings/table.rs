@@ -139,11 +139,20 @@ entries! {
     }
     "Network" {
         DataPlaneFailed {
-            meaning: "A node cannot apply changes to services and networks, or cannot pass its \
-                containers' outbound traffic through the host firewall.",
+            meaning: "A node cannot apply changes to services and networks, cannot repair one of \
+                its interfaces or programs, or cannot pass its containers' outbound traffic \
+                through the host firewall.",
             fix: "Read the error in the finding and the daemon's log, fix it, and restart the \
                 daemon. Containers keep running.",
             guide: "operate/troubleshooting.md#follow-a-task-with-debug-logs",
+        }
+        NodeRepaired {
+            meaning: "In the last five minutes, a node has restored one of Shoal's interfaces, \
+                routes, eBPF programs, firewall rules, files or helper processes. It is a warning \
+                if the same object needed five repairs.",
+            fix: "After a single repair, you need not do anything. If repairs repeat, find the \
+                program that undoes them, and exclude Shoal's objects from it.",
+            guide: "operate/repairs.md",
         }
         PortBlocked {
             meaning: "A firewall or NAT blocks a port that the cluster needs. Overlay traffic then \
