@@ -5,6 +5,7 @@ use crate::{
     Hook, LbError,
     bpffs::{pins, unpin, unpin_link},
     filter,
+    held_pins::HeldPins,
     kernel::{self, Target},
     programs::Programs,
     xdp,
@@ -18,7 +19,7 @@ use std::{
     error::Error,
     fs::File,
     os::{
-        fd::{AsFd, OwnedFd},
+        fd::{AsFd, BorrowedFd, OwnedFd},
         unix::fs::MetadataExt,
     },
     path::Path,
@@ -91,7 +92,7 @@ pub(crate) const AT_INTERFACES: [&str; 11] = [
 
 /// The program that keeps the host's users from sending in the other direction. The two are attached
 /// and detached together.
-fn guard_of(program: &str) -> Option<&'static str> {
+pub(crate) fn guard_of(program: &str) -> Option<&'static str> {
     match program {
         FROM_CONTAINER | FROM_OVERLAY | FROM_CONTROL => Some(TO_CLUSTER),
         FROM_NODE => Some(TO_NODE),
@@ -331,9 +332,46 @@ pub(crate) fn is_attachment(pin: &str) -> bool {
     pin.starts_with(LINK) || pin.starts_with(FILTER)
 }
 
+/// Whether the kernel runs a program on an interface, by a held link or a recorded filter.
+pub(crate) fn is_attached(
+    held: &HeldPins,
+    name: &'static str,
+    ifname: &str,
+    ifindex: u32,
+) -> Result<bool, LbError> {
+    if held.target(&pin_name(LINK, name, ifname)) == Some(Target::Interface(ifindex)) {
+        return Ok(true);
+    }
+    if !held.has(&pin_name(FILTER, name, ifname)) {
+        return Ok(false);
+    }
+    filter::exists(name, ifindex)
+        .map_err(|e| failed(name, format!("network interface {ifname}"))(Box::new(e)))
+}
+
+/// Whether the link or the filter of a pin is attached. In doubt it is, so that it is not dropped.
+pub(crate) fn is_in_force(pin: &str, object: BorrowedFd<'_>) -> bool {
+    let Some((name, ifname)) = filter_of(pin) else {
+        return !matches!(kernel::target(object), Ok(Target::Interface(0) | Target::Cgroup(0)));
+    };
+    match kernel::interface_index(&ifname) {
+        Ok(ifindex) => filter::exists(name, ifindex).unwrap_or(true),
+        Err(error) => error.raw_os_error() != Some(libc::ENODEV),
+    }
+}
+
+/// Program and interface of a link's pin or of a filter's record.
+pub(crate) fn program_and_interface(pin: &str) -> Option<(&'static str, String)> {
+    split_pin(pin, LINK).or_else(|| filter_of(pin))
+}
+
 /// Program and interface of a filter's record.
 fn filter_of(pin: &str) -> Option<(&'static str, String)> {
-    let rest = pin.strip_prefix(FILTER)?;
+    split_pin(pin, FILTER)
+}
+
+fn split_pin(pin: &str, kind: &str) -> Option<(&'static str, String)> {
+    let rest = pin.strip_prefix(kind)?;
     AT_INTERFACES.into_iter().find_map(|name| {
         let ifname = rest.strip_prefix(name)?.strip_prefix('-')?;
         Some((name, ifname.replace("%2e", ".")))

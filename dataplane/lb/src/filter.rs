@@ -15,6 +15,7 @@ use aya::programs::{
     links::Link as _,
     tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcError, TcHandle, qdisc_add_clsact},
 };
+use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 use std::{fs, io, mem, path::Path};
 
 /// A priority after all that the kernel assigns, which count down from 0xc000. So other programs on
@@ -25,6 +26,8 @@ const PRIORITY: u16 = 0xc001;
 const HANDLE: u16 = 0x5368;
 /// Lower half of the handle of a filter without a record. Those of others count up from 1.
 const UNRECORDED: u16 = u16::MAX;
+/// The pin of a record until it replaces the one before.
+pub(crate) const NEW_RECORD: &str = "new-record";
 
 /// Attaches the loaded program: replaces the program of its filter, or adds the filter. Other
 /// filters stay.
@@ -126,7 +129,7 @@ pub(crate) fn remove(name: &str, ifname: &str, record: &Path) -> Result<(), LbEr
 
 /// Replaces the record atomically, so that it always exists.
 fn write(program: &mut SchedClassifier, record: &Path) -> Result<(), LbError> {
-    let new = record.with_file_name("new-record");
+    let new = record.with_file_name(NEW_RECORD);
     bpffs::unpin(&new)?;
     let io = |e: aya::pin::PinError| io::Error::other(e);
     program.pin(&new).map_err(|e| bpffs::failed("pin a program at", &new)(io(e)))?;
@@ -139,8 +142,48 @@ fn attached_filter(name: &str, ifname: &str) -> io::Result<SchedClassifierLink> 
 }
 
 fn handle(name: &str) -> TcHandle {
+    TcHandle::new(HANDLE, number(name))
+}
+
+/// Lower half of the handle of a program's filter.
+fn number(name: &str) -> u16 {
     let index = crate::attach::AT_INTERFACES.iter().position(|program| *program == name);
-    TcHandle::new(HANDLE, index.map_or(0, |index| index as u16 + 1))
+    index.map_or(0, |index| index as u16 + 1)
+}
+
+/// Whether an interface has the filter of a program. aya cannot ask that without changing the filter.
+pub(crate) fn exists(name: &str, ifindex: u32) -> io::Result<bool> {
+    /// A netlink header and `struct tcmsg`.
+    const LENGTH: u32 = 16 + 20;
+    /// `TC_H_CLSACT` with `TC_H_MIN_INGRESS` or `TC_H_MIN_EGRESS`.
+    const INGRESS: u32 = 0xffff_fff2;
+    const EGRESS: u32 = 0xffff_fff3;
+    let parent = if direction(name) == TcAttachType::Egress { EGRESS } else { INGRESS };
+    let handle = u32::from(HANDLE) << 16 | u32::from(number(name));
+    let mut request = LENGTH.to_ne_bytes().to_vec();
+    request
+        .extend([libc::RTM_GETTFILTER, libc::NLM_F_REQUEST as u16].map(u16::to_ne_bytes).concat());
+    let fields = [0, 0, 0, ifindex, handle, parent, u32::from(PRIORITY) << 16];
+    request.extend(fields.map(u32::to_ne_bytes).concat());
+    let socket = rustix::net::socket_with(
+        AddressFamily::NETLINK,
+        SocketType::RAW,
+        SocketFlags::CLOEXEC,
+        None,
+    )?;
+    rustix::net::send(&socket, &request, SendFlags::empty())?;
+    // The start of the response tells enough.
+    let mut response = [0; 20];
+    rustix::net::recv(&socket, &mut response, RecvFlags::empty())?;
+    let [_, _, _, _, low, high, .., a, b, c, d] = response;
+    if u16::from_ne_bytes([low, high]) == libc::RTM_NEWTFILTER {
+        return Ok(true);
+    }
+    match -i32::from_ne_bytes([a, b, c, d]) {
+        // The interface has no such filter, no qdisc that takes filters, or is gone.
+        libc::ENOENT | libc::EINVAL | libc::EOPNOTSUPP | libc::ENODEV => Ok(false),
+        errno => Err(io::Error::from_raw_os_error(errno)),
+    }
 }
 
 /// Leaves the filter attached when this process ends. Dropping its handle would remove it.

@@ -93,12 +93,6 @@ pub(crate) fn attach_to_setsockopt(
         hook: u32,
         flags: u32,
     }
-    #[repr(C)]
-    struct Pin {
-        path: u64,
-        fd: u32,
-        flags: u32,
-    }
     let create = Create {
         program: program.as_raw_fd() as u32,
         target: cgroup.as_raw_fd() as u32,
@@ -107,8 +101,19 @@ pub(crate) fn attach_to_setsockopt(
     };
     // SAFETY: `create` has the layout of this command, and the new descriptor has no other owner.
     let link = unsafe { OwnedFd::from_raw_fd(bpf(LINK_CREATE, &create)?) };
-    let path = CString::new(pin.as_os_str().as_bytes())?;
-    let attr = Pin { path: path.as_ptr() as u64, fd: link.as_raw_fd() as u32, flags: 0 };
+    self::pin(link.as_fd(), pin)
+}
+
+/// Pins a map, a program or a link.
+pub(crate) fn pin(object: BorrowedFd<'_>, path: &Path) -> io::Result<()> {
+    #[repr(C)]
+    struct Pin {
+        path: u64,
+        fd: u32,
+        flags: u32,
+    }
+    let path = CString::new(path.as_os_str().as_bytes())?;
+    let attr = Pin { path: path.as_ptr() as u64, fd: object.as_raw_fd() as u32, flags: 0 };
     // SAFETY: `attr` has the layout of this command, and `path` outlives the call.
     unsafe { bpf(OBJ_PIN, &attr) }.map(drop)
 }

@@ -1,4 +1,5 @@
 //! The load balancer of a node: programs, maps and links of one pin directory.
+mod attachments;
 mod clients;
 mod destinations;
 mod loading;
@@ -7,6 +8,7 @@ mod resizing;
 mod verdicts;
 mod waiting;
 
+pub use attachments::{Post, Role, Survey};
 pub use destinations::Seen;
 pub use loading::{LoadedGroup, PlannedGroup};
 pub use verdicts::verdict_of;
@@ -19,6 +21,7 @@ use crate::{
     direct::XdpContents,
     flows::{self, Step},
     groups::{self, Groups, ProgramGroup},
+    held_pins::HeldPins,
     incremental::{incremental, replace},
     kernel,
     maps::{self, Maps},
@@ -77,6 +80,7 @@ pub struct Lb {
     hook: Hook,
     dir: PathBuf,
     root: PathBuf,
+    held: HeldPins,
     flows: FlowSettings,
     /// `None` once taken.
     events: Option<Events>,
@@ -199,6 +203,8 @@ impl Lb {
             let containers = attach::interfaces(other, attach::FROM_CONTAINER)?;
             pending.extend(containers.into_iter().map(|ifname| (attach::FROM_CONTAINER, ifname)));
         }
+        let mut held = HeldPins::default();
+        held.update(&dir, stamp)?;
         info!(?hook, adopted, "load balancer open");
         Ok(Lb {
             programs,
@@ -213,6 +219,7 @@ impl Lb {
             hook,
             dir,
             root: config.bpf_root.clone(),
+            held,
             flows: config.flows.clone(),
             current: None,
             conflict: None,
@@ -233,34 +240,6 @@ impl Lb {
     /// The maps that send connections to the proxy.
     pub fn requests(&mut self) -> &mut crate::RequestMaps {
         &mut self.maps.requests
-    }
-
-    /// Attaches to the overlay device.
-    ///
-    /// # Errors
-    /// When there is no such interface, or the kernel refuses.
-    pub fn attach_overlay(&mut self, ifname: &str) -> Result<(), LbError> {
-        self.attach(attach::FROM_OVERLAY, ifname)
-    }
-
-    /// Attaches to the Ethernet interfaces on which published ports answer, and detaches from all
-    /// others.
-    ///
-    /// # Errors
-    /// As [`Lb::attach_overlay`].
-    pub fn attach_uplinks(&mut self, ifnames: &[&str]) -> Result<(), LbError> {
-        for ifname in ifnames {
-            self.attach(attach::FROM_UPLINK, ifname)?;
-        }
-        for other in attach::interfaces(&self.dir, attach::FROM_UPLINK)? {
-            if !ifnames.contains(&other.as_str()) {
-                attach::detach(&self.dir, attach::FROM_UPLINK, &other)?;
-                attach::detach(&self.dir, attach::FROM_NODE, &other)?;
-            }
-        }
-        // The next table decides whether the uplinks need `from_node`, too.
-        self.direct = None;
-        Ok(())
     }
 
     /// Attaches the XDP program to the uplink: in the driver if that supports it, else in generic
@@ -326,28 +305,10 @@ impl Lb {
         Ok(())
     }
 
-    /// Attaches to the interfaces beside the uplinks by which containers' packets may leave, and
-    /// detaches from all others.
-    ///
-    /// # Errors
-    /// As [`Lb::attach_overlay`].
-    pub fn attach_links(&mut self, ifnames: &[String]) -> Result<(), LbError> {
-        self.attach_only(attach::FROM_LINK, ifnames)
-    }
-
-    /// Attaches to the interfaces on which the host's own connections may meet masqueraded ones, and
-    /// detaches from all others.
-    ///
-    /// # Errors
-    /// As [`Lb::attach_overlay`].
-    pub fn attach_outgoing(&mut self, ifnames: &[String]) -> Result<(), LbError> {
-        self.attach_only(attach::TO_LINK, ifnames)
-    }
-
     /// Attaches to the device for plain packets, or detaches from it.
     ///
     /// # Errors
-    /// As [`Lb::attach_overlay`].
+    /// As [`Lb::attach_post`].
     pub fn attach_plain(&mut self, ifname: Option<&str>) -> Result<(), LbError> {
         self.attach_only(attach::FROM_PLAIN, ifname.map(str::to_owned).as_slice())
     }
@@ -355,7 +316,7 @@ impl Lb {
     /// Attaches to the veth for calls between nodes, or detaches from it.
     ///
     /// # Errors
-    /// As [`Lb::attach_overlay`].
+    /// As [`Lb::attach_post`].
     pub fn attach_control(&mut self, ifname: Option<&str>) -> Result<(), LbError> {
         self.attach_only(attach::FROM_CONTROL, ifname.map(str::to_owned).as_slice())
     }
@@ -377,19 +338,10 @@ impl Lb {
         Ok(())
     }
 
-    /// Attaches to the loopback device, so that published ports answer the host's own processes,
-    /// too.
-    ///
-    /// # Errors
-    /// As [`Lb::attach_overlay`].
-    pub fn attach_loopback(&mut self) -> Result<(), LbError> {
-        self.attach(attach::FROM_HOST, "lo")
-    }
-
     /// Attaches to the host's end of a container's veth pair.
     ///
     /// # Errors
-    /// As [`Lb::attach_overlay`].
+    /// As [`Lb::attach_post`].
     pub fn attach_container(&mut self, host_ifname: &str) -> Result<(), LbError> {
         self.attach(attach::FROM_CONTAINER, host_ifname)
     }
@@ -451,22 +403,6 @@ impl Lb {
         let known = uplinks.iter().filter_map(|name| kernel::interface_index(name).ok());
         let known: Vec<u32> = known.chain([uplink]).collect();
         flows::add_interfaces(&self.dir, uplink, &known)
-    }
-
-    /// Detaches from the overlay device. Succeeds if nothing is attached.
-    ///
-    /// # Errors
-    /// When the kernel refuses, or the pin cannot be removed.
-    pub fn detach_overlay(&mut self, ifname: &str) -> Result<(), LbError> {
-        attach::detach(&self.dir, attach::FROM_OVERLAY, ifname)
-    }
-
-    /// Detaches from the uplink. Succeeds if nothing is attached.
-    ///
-    /// # Errors
-    /// When the kernel refuses, or the pin cannot be removed.
-    pub fn detach_uplink(&mut self, ifname: &str) -> Result<(), LbError> {
-        attach::detach(&self.dir, attach::FROM_UPLINK, ifname)
     }
 
     /// Detaches from a container's veth pair. Succeeds if nothing is attached. Required also when
@@ -717,6 +653,7 @@ impl Lb {
     /// # Errors
     /// When a map cannot be written or pinned.
     pub fn prepare_for_next_daemon(&mut self) -> Result<(), LbError> {
+        self.restore_pins()?;
         // The next table contains the key again.
         self.current = None;
         self.maps.clear_label_key()?;

@@ -32,6 +32,7 @@ mod firewall;
 mod flows;
 mod groups;
 mod heap;
+mod held_pins;
 mod host;
 mod ids;
 mod incremental;
@@ -84,7 +85,9 @@ pub use heap::trim_heap;
 pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, problems};
 pub use ids::service_hashes;
 pub use incremental::incremental;
-pub use lb::{Lb, LbConfig, LoadedGroup, PlannedGroup, Seen, Wakes, verdict_of};
+pub use lb::{
+    Lb, LbConfig, LoadedGroup, PlannedGroup, Post, Role, Seen, Survey, Wakes, verdict_of,
+};
 pub use loopback::attach_to_loopback;
 pub use maps::Maps;
 pub use options::{Algorithm, AllowedPort, CanaryEntry, PolicyEntry, ServiceEntry};

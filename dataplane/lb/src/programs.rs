@@ -110,6 +110,11 @@ impl Programs {
     }
 }
 
+/// Whether a pin is of programs that others have replaced, or of their private maps.
+pub(crate) fn is_of_other_stamp(pin: &str, stamp: u64) -> bool {
+    pin.starts_with(PIN) && !pin.starts_with(&pin_name(stamp, ""))
+}
+
 fn pin_name(stamp: u64, name: &str) -> String {
     format!("{PIN}{stamp:016x}-{name}")
 }

@@ -45,7 +45,7 @@ pub const TASKS_AT_HOST: [IpAddr; 2] =
 /// MTU of the host veth: the largest there is, bytes. The kernel drops packets from containers that
 /// are longer. The host sends longer datagrams in fragments, of which only the first has the ports by
 /// which the programs find the container.
-const HOST_VETH_MTU: u32 = 65_535;
+pub const HOST_VETH_MTU: u32 = 65_535;
 /// Linux's default of `ip_local_port_range`.
 const LOCAL_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 
@@ -141,7 +141,7 @@ impl Links {
 
     /// Creates the host veth unless it exists; returns the index of the programs' end. Packets that
     /// the programs send into it reach the host's own stack with a source of
-    /// [`TASKS_AT_HOST`], or of a network in [`Links::set_gateways`], and the answers return
+    /// [`TASKS_AT_HOST`], or of the network of a [gateway](Links::add_gateway), and the answers return
     /// there. `macs` are those of the host's end and of the programs' end.
     ///
     /// # Errors
@@ -149,18 +149,21 @@ impl Links {
     #[boxed]
     pub async fn ensure_host_veth(&self, macs: [[u8; 6]; 2]) -> Result<u32, LinksError> {
         let (host, programs) = (HOST_VETH_PEER, HOST_VETH);
-        if let Some(link) = self.find(programs).await? {
-            if !link.attributes.contains(&LinkAttribute::Mtu(HOST_VETH_MTU)) {
-                // An earlier version has made it.
+        if let Some((link, peer)) = self.find(programs).await?.zip(self.find(host).await?) {
+            let has_mtu =
+                |end: &LinkMessage| end.attributes.contains(&LinkAttribute::Mtu(HOST_VETH_MTU));
+            if !has_mtu(&link) || !has_mtu(&peer) {
                 self.set_host_veth_mtu().await?;
             }
             if link.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp) {
                 return Ok(link.header.index);
             }
-            // A daemon has ended while it made the pair.
+            // An end was set down, or a daemon has ended while it made the pair.
             return self.start_host_veth(macs).await;
         }
+        // One end may have been renamed.
         self.remove(host).await?;
+        self.remove(programs).await?;
         let made = self.create_host_veth(macs).await;
         if made.is_err() {
             // An incomplete host veth would count as complete at the next call. An error of the
@@ -179,7 +182,7 @@ impl Links {
         sysctl::set_loopback()
     }
 
-    /// Adds the routes of an existing host veth, of which an earlier version has made fewer.
+    /// Adds the next hops of an existing host veth, with their routes.
     ///
     /// # Errors
     /// When there is no host veth, or the kernel refuses.
@@ -198,7 +201,6 @@ impl Links {
     }
 
     async fn set_host_veth_mtu(&self) -> Result<(), LinksError> {
-        // The programs' end is last, because its MTU says that both are set.
         for name in [HOST_VETH_PEER, HOST_VETH] {
             let index = self.index(name).await?;
             let change = LinkUnspec::new_with_index(index).mtu(HOST_VETH_MTU).build();

@@ -1,15 +1,20 @@
 //! The kernel's notices that the host's network or firewall has changed. They tell only that something
 //! has: the caller reads the state anew, so a lost notice does no harm.
-use crate::{LinksError, VETH_PREFIX, floating::is_notice_of_floating, messages::messages};
+use crate::{
+    LinksError, VETH_PREFIX, floating::is_notice_of_floating, lookups::link_state,
+    messages::messages,
+};
 use netlink_sys::{
     AsyncSocket as _, AsyncSocketExt as _, TokioSocket,
     protocols::{NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_XFRM},
 };
 use shoal_common::boxed;
-use std::{fmt, io};
+use std::{collections::BTreeSet, fmt, io};
 
 /// `RTNLGRP_*`: links, and for both families addresses, routes and settings of interfaces.
 const NETWORK_GROUPS: [u32; 7] = [1, 5, 7, 9, 11, 24, 25];
+/// `RTNLGRP_LINK`, `RTNLGRP_TC`.
+const DAMAGE_GROUPS: [u32; 2] = [1, 4];
 /// `NFNLGRP_NFTABLES`.
 const FIREWALL_GROUPS: [u32; 1] = [7];
 /// `XFRMNLGRP_POLICY`.
@@ -81,6 +86,58 @@ impl Events {
         while self.socket.socket_ref().recv(&mut notice, 0).is_ok() {
             notice.clear();
         }
+    }
+}
+
+/// Notices of the links that are removed, are set down or lose a filter. Unlike [`Events`] they name the
+/// link, because containers' veths come and go all the time.
+#[derive(Debug)]
+pub struct LinkDamage(Events);
+
+impl LinkDamage {
+    /// Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// As [`Events::of_network`].
+    pub fn subscribe() -> Result<LinkDamage, LinksError> {
+        let events = Events::open(NETLINK_ROUTE, &DAMAGE_GROUPS, |_, _| true);
+        events.map(LinkDamage).map_err(LinksError::Socket)
+    }
+
+    /// Waits for such notices, and returns the indexes of their links. `None`: some notices were lost.
+    /// None is lost if this is cancelled.
+    #[boxed]
+    pub async fn next(&self) -> Option<BTreeSet<u32>> {
+        let socket = &self.0.socket;
+        let mut notice = Vec::with_capacity(MAX_NOTICE);
+        let mut links = BTreeSet::new();
+        let mut is_complete = true;
+        while links.is_empty() && is_complete {
+            notice.clear();
+            is_complete = socket.recv(&mut notice).await.is_ok();
+            links.extend(messages(&notice).filter_map(|(kind, body)| damaged_link(kind, body)));
+        }
+        loop {
+            notice.clear();
+            match socket.socket_ref().recv(&mut notice, 0) {
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(_) => return None,
+            }
+            links.extend(messages(&notice).filter_map(|(kind, body)| damaged_link(kind, body)));
+        }
+        is_complete.then_some(links)
+    }
+}
+
+fn damaged_link(kind: u16, body: &[u8]) -> Option<u32> {
+    match kind {
+        libc::RTM_NEWLINK => link_state(body).filter(|link| !link.is_up).map(|link| link.ifindex),
+        // Both kinds of header have the index at the same place.
+        libc::RTM_DELLINK | libc::RTM_DELQDISC | libc::RTM_DELTFILTER => {
+            body.get(4..)?.first_chunk().copied().map(u32::from_ne_bytes)
+        }
+        _ => None,
     }
 }
 

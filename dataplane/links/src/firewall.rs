@@ -29,11 +29,12 @@ pub use egress::{EgressRule, set_egress_rule};
 
 use crate::{
     LinksError, has_ipv6,
-    messages::{HEADER, read_answers},
+    messages::{HEADER, attribute, read_answers},
 };
 use netlink_packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REQUEST};
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 use std::{
+    collections::BTreeMap,
     io,
     net::{Ipv4Addr, Ipv6Addr},
 };
@@ -108,6 +109,47 @@ pub fn set_precedence_over_nat(tag: Option<PriorityTag>) -> Result<(), LinksErro
         transact(&socket, IPV4, &steps)
     };
     set().map_err(LinksError::Firewall)
+}
+
+/// A set of Shoal's rules.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum RuleSet {
+    /// Those of [`set_firewall_rules`].
+    PublishedPorts,
+    /// The one of [`set_precedence_over_nat`].
+    Precedence,
+    /// Those of [`set_egress_rule`].
+    Egress,
+}
+
+impl RuleSet {
+    /// All sets, each after those that it needs.
+    pub const ALL: [RuleSet; 3] = [Self::PublishedPorts, Self::Precedence, Self::Egress];
+}
+
+/// Lists the sets that the firewall has rules of, and whether each is complete.
+///
+/// # Errors
+/// When the kernel refuses, as without nftables.
+pub fn firewall_rules() -> Result<BTreeMap<RuleSet, bool>, LinksError> {
+    let both: &[u8] = if has_ipv6() { &[IPV4, IPV6] } else { &[IPV4] };
+    let socket = connect().map_err(LinksError::Firewall)?;
+    let mut present = BTreeMap::new();
+    for set in RuleSet::ALL {
+        let count = |families: &[u8], table, chain| -> Result<Vec<usize>, LinksError> {
+            let counts = families.iter().map(|family| count_rules(&socket, *family, table, chain));
+            counts.collect::<io::Result<_>>().map_err(LinksError::Firewall)
+        };
+        let (counts, wanted) = match set {
+            RuleSet::PublishedPorts => (count(both, TABLE, INPUT)?, COPYING_RULES),
+            RuleSet::Precedence => (count(&[IPV4], TABLE, PRECEDENCE)?, 1),
+            RuleSet::Egress => (count(both, egress::TABLE, egress::CHAIN)?, COPYING_RULES),
+        };
+        if counts.iter().any(|count| *count > 0) {
+            present.insert(set, counts.iter().all(|count| *count == wanted));
+        }
+    }
+    Ok(present)
 }
 
 fn set(family: u8, tag: Option<PriorityTag>) -> io::Result<()> {
@@ -258,13 +300,6 @@ fn number(kind: u16, value: u32) -> Vec<u8> {
 fn nested(kind: u16, attributes: &[Vec<u8>]) -> Vec<u8> {
     const NESTED: u16 = 1 << 15;
     attribute(kind | NESTED, &attributes.concat())
-}
-
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = 4 + value.len() as u16;
-    let mut bytes = [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
-    bytes
 }
 
 fn message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8> {

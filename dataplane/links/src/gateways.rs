@@ -1,47 +1,35 @@
 //! The host's addresses on the networks of this node: the networks' gateways. They are on the
 //! host's end of the host veth. By their routes the host's own processes reach containers.
 use crate::{
-    Attachment, HOST_VETH_ADDRESSES, HOST_VETH_PEER, Links, LinksError, Reach,
-    host::is_global_unicast, links::errno, sysctl::has_ipv6,
+    Attachment, HOST_VETH_ADDRESSES, HOST_VETH_PEER, Links, LinksError, Reach, links::errno,
 };
 use ipnetwork::IpNetwork;
 use shoal_common::boxed;
 use std::collections::BTreeSet;
 
 impl Links {
-    /// Gives the host exactly these addresses on its end of the host veth, each with a route to the
-    /// address's subnet. Addresses of a family that the host has disabled are left out. `macs` as in
-    /// [`Links::ensure_host_veth`].
+    /// The addresses of a link with their prefixes.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    #[boxed]
+    pub async fn addresses_on(&self, ifindex: u32) -> Result<BTreeSet<IpNetwork>, LinksError> {
+        let all = self.addresses(Some(ifindex)).await?.into_iter().map(|(_, address)| address);
+        Ok(all.filter_map(|(address, length)| IpNetwork::new(address, length).ok()).collect())
+    }
+
+    /// Gives the host this address on its end of the host veth, with a route to the address's subnet.
+    /// Does nothing if the host has disabled the family. `macs` as in [`Links::ensure_host_veth`].
     ///
     /// # Errors
     /// When there is no host veth, or the kernel refuses.
     #[boxed]
-    pub async fn set_gateways(
+    pub async fn add_gateway(
         &self,
-        gateways: &BTreeSet<IpNetwork>,
-        macs: [[u8; 6]; 2],
-    ) -> Result<(), LinksError> {
-        let index = self.index(HOST_VETH_PEER).await?;
-        let present = self.addresses(Some(index)).await?.into_iter();
-        let present: BTreeSet<IpNetwork> = present
-            .filter(|(_, (address, _))| is_global_unicast(*address))
-            .filter_map(|(_, (address, length))| IpNetwork::new(address, length).ok())
-            .collect();
-        for old in present.difference(gateways) {
-            self.remove_gateway(index, *old, macs).await?;
-        }
-        for new in gateways.difference(&present).filter(|new| new.is_ipv4() || has_ipv6()) {
-            self.add_gateway(index, *new, macs).await?;
-        }
-        Ok(())
-    }
-
-    async fn add_gateway(
-        &self,
-        index: u32,
         gateway: IpNetwork,
         macs: [[u8; 6]; 2],
     ) -> Result<(), LinksError> {
+        let index = self.index(HOST_VETH_PEER).await?;
         match self.add_address(index, (gateway.ip(), gateway.prefix())).await {
             // IPv6 is disabled on this host.
             Err(LinksError::Netlink { source, .. })
@@ -54,19 +42,24 @@ impl Links {
         let subnet = (gateway.network(), gateway.prefix());
         let added = self.add_route(index, &attachment(gateway), subnet, true).await;
         if added.is_err() {
-            // With the address the gateway would count as complete at the next call. An error of
-            // the removal is ignored, because the first error is the one to report.
-            let _ = self.remove_gateway(index, gateway, macs).await;
+            // An address without its route is of no use. An error of the removal is ignored, because
+            // the first error is the one to report.
+            let _ = self.remove_gateway(gateway, macs).await;
         }
         added
     }
 
-    async fn remove_gateway(
+    /// Removes what [`Links::add_gateway`] has added.
+    ///
+    /// # Errors
+    /// As [`Links::add_gateway`].
+    #[boxed]
+    pub async fn remove_gateway(
         &self,
-        index: u32,
         gateway: IpNetwork,
         macs: [[u8; 6]; 2],
     ) -> Result<(), LinksError> {
+        let index = self.index(HOST_VETH_PEER).await?;
         let subnet = (gateway.network(), gateway.prefix());
         self.remove_route(index, &attachment(gateway), subnet, true).await?;
         self.remove_address(index, (gateway.ip(), gateway.prefix())).await?;

@@ -29,6 +29,7 @@ mod ipsec;
 mod lent;
 mod links;
 mod listener;
+mod lookups;
 mod messages;
 mod neighbours;
 mod netns;
@@ -44,12 +45,14 @@ mod vxlan;
 pub use announce::announce;
 pub use children::{ChildKind, ChildSpec, IpVlanMode, MacVlanMode, child_mac};
 pub use egress::{
-    HOST_VETH, HOST_VETH_ADDRESSES, HOST_VETH_PEER, InterfaceAddress, TASKS_AT_HOST, local_ports,
+    HOST_VETH, HOST_VETH_ADDRESSES, HOST_VETH_MTU, HOST_VETH_PEER, InterfaceAddress, TASKS_AT_HOST,
+    local_ports,
 };
 pub use error::LinksError;
-pub use events::Events;
+pub use events::{Events, LinkDamage};
 pub use firewall::{
-    EgressRule, PriorityTag, set_egress_rule, set_firewall_rules, set_precedence_over_nat,
+    EgressRule, PriorityTag, RuleSet, firewall_rules, set_egress_rule, set_firewall_rules,
+    set_precedence_over_nat,
 };
 pub use floating::{AddressLifetime, Lan};
 pub use hops::NextHop;
@@ -57,6 +60,7 @@ pub use host::{AdvertiseError, HostAddress, Uplink, choose_advertise_address, is
 pub use ipsec::ipsec_destinations;
 pub use lent::LentSpec;
 pub use links::Links;
+pub use lookups::{LinkState, Lookups};
 pub use neighbours::{AddressWatch, Heard};
 pub use netns::{NetNs, namespaces};
 pub use offload::turn_off_lro;

@@ -37,11 +37,25 @@ pub(crate) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
 }
 
 /// The type of each attribute.
-pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = u16> {
+pub(crate) fn attributes(bytes: &[u8]) -> impl Iterator<Item = u16> {
+    attribute_values(bytes).map(|(kind, _)| kind)
+}
+
+/// The type and the value of each attribute.
+pub(crate) fn attribute_values(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     iter::from_fn(move || {
         let [a, b, low, high] = *bytes.first_chunk()?;
         let length = usize::from(u16::from_ne_bytes([a, b])).max(4);
+        let value = bytes.get(4..length).unwrap_or_default();
         bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some(u16::from_ne_bytes([low, high]))
+        Some((u16::from_ne_bytes([low, high]), value))
     })
+}
+
+/// An attribute with its padding.
+pub(crate) fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+    let length = 4 + value.len() as u16;
+    let mut bytes = [&length.to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes
 }

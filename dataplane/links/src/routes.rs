@@ -41,6 +41,8 @@ pub struct HostRoutes {
     /// Source addresses of routes of any table, the largest destinations first. A route is left out if
     /// it has that of the next larger one on its link.
     pub sources: Vec<RouteSource>,
+    /// The main table's routes by the links that the other fields leave out.
+    pub of_own_links: Routes,
 }
 
 /// The source address that the host uses on a route.
@@ -110,8 +112,12 @@ impl Links {
                 };
             all.extend(routes.iter().flat_map(|route| hops(route, v4)));
         }
-        all.retain(|hop| hop.link.is_none_or(|link| !own.contains(&link)));
-        Ok(sort(all))
+        let of_own_links = all
+            .extract_if(.., |hop| hop.link.is_some_and(|link| own.contains(&link)))
+            .filter(|hop| hop.table == libc::RT_TABLE_MAIN)
+            .map(|hop| (hop.destination, hop.link))
+            .collect();
+        Ok(HostRoutes { of_own_links, ..sort(all) })
     }
 }
 

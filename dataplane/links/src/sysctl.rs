@@ -81,13 +81,25 @@ pub(crate) fn enable_ipv6(ifname: &str) -> Result<(), LinksError> {
     set(&format!("ipv6/conf/{ifname}/disable_ipv6"), "0")
 }
 
+/// Whether an interface can have IPv6 addresses and routes.
+pub fn has_ipv6_on(ifname: &str) -> bool {
+    is(&format!("ipv6/conf/{ifname}/disable_ipv6"), "0")
+}
+
+/// The IPv4 settings that the loopback device needs turned on.
+const LOOPBACK: [&str; 3] =
+    ["ipv4/conf/lo/accept_local", "ipv4/conf/lo/route_localnet", "ipv4/conf/lo/forwarding"];
+
+/// Whether the loopback device has the settings of [`crate::Links::open_loopback`].
+pub fn is_loopback_open() -> bool {
+    LOOPBACK.iter().all(|key| is(key, "1")) && !is("ipv6/conf/lo/forwarding", "0")
+}
+
 /// Writes the settings of the loopback device.
 pub(crate) fn set_loopback() -> Result<(), LinksError> {
-    for key in
-        ["accept_local", "route_localnet", "forwarding"].map(|key| format!("ipv4/conf/lo/{key}"))
-    {
-        if !is(&key, "1") {
-            set(&key, "1")?;
+    for key in LOOPBACK {
+        if !is(key, "1") {
+            set(key, "1")?;
         }
     }
     if !is("ipv6/conf/lo/forwarding", "0") {

@@ -13,6 +13,7 @@ use rtnetlink::packet_route::{
     route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType},
 };
 use rtnetlink::{LinkUnspec, RouteMessageBuilder};
+use serde::{Deserialize, Serialize};
 use shoal_common::boxed;
 use std::{
     collections::BTreeSet,
@@ -30,7 +31,7 @@ pub const MAX_NETWORKS: usize = 64;
 const GROUPS: (IpAddr, u8) = (IpAddr::V4(Ipv4Addr::new(224, 0, 0, 0)), 4);
 
 /// One address of a container.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Attachment {
     /// The container's address, which has the subnet's prefix.
     pub address: IpAddr,
@@ -46,7 +47,7 @@ pub struct Attachment {
 }
 
 /// How a container reaches the others of a network.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Reach {
     /// On the link, where it finds them by ARP.
     Link,
@@ -96,8 +97,36 @@ impl Links {
     #[boxed]
     pub async fn attach_veth(&self, spec: &VethSpec<'_>) -> Result<Veth, LinksError> {
         check(spec)?;
+        // A new device inherits the settings of `default`, so they come first.
+        spec.netns.run_in(sysctl::set_container)??;
+        self.add_veth(spec, true).await
+    }
+
+    /// Like [`Links::attach_veth`], for a running container that has lost its veth pair. The container
+    /// keeps the settings of its namespace. The host's end stays down, so that no packet passes before
+    /// the caller has attached its programs.
+    ///
+    /// # Errors
+    /// As [`Links::attach_veth`].
+    #[boxed]
+    pub async fn recreate_veth(&self, spec: &VethSpec<'_>) -> Result<Veth, LinksError> {
+        check(spec)?;
+        self.add_veth(spec, false).await
+    }
+
+    /// Sets a link up with this MTU, bytes.
+    ///
+    /// # Errors
+    /// When there is no such link, or the kernel refuses.
+    #[boxed]
+    pub async fn set_up_with_mtu(&self, ifindex: u32, mtu: u32) -> Result<(), LinksError> {
+        let change = LinkUnspec::new_with_index(ifindex).mtu(mtu).up().build();
+        self.handle.link().set(change).execute().await.map_err(netlink("set up", ifindex))
+    }
+
+    async fn add_veth(&self, spec: &VethSpec<'_>, sets_up: bool) -> Result<Veth, LinksError> {
         let veth = self.create_veth(spec).await?;
-        let result = self.configure_veth(spec, veth).await;
+        let result = self.configure_veth(spec, veth, sets_up).await;
         if result.is_err() {
             // An incomplete veth pair is removed. An error of the removal is ignored, because the
             // first error is the one to report.
@@ -286,8 +315,6 @@ impl Links {
                 LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer))),
             ]),
         ];
-        // A new device inherits the settings of `default`, so they come first.
-        spec.netns.run_in(sysctl::set_container)??;
         self.handle.link().add(pair).execute().await.map_err(|e| match errno(&e) {
             Some(libc::EEXIST) => LinksError::Spec {
                 ifname: name.into(),
@@ -300,9 +327,16 @@ impl Links {
         Ok(Veth { ifindex, host_mac, container_mac })
     }
 
-    async fn configure_veth(&self, spec: &VethSpec<'_>, veth: Veth) -> Result<(), LinksError> {
+    async fn configure_veth(
+        &self,
+        spec: &VethSpec<'_>,
+        veth: Veth,
+        sets_up: bool,
+    ) -> Result<(), LinksError> {
         sysctl::disable_ipv6(spec.host_ifname)?;
-        self.up(veth.ifindex, spec.host_ifname).await?;
+        if sets_up {
+            self.up(veth.ifindex, spec.host_ifname).await?;
+        }
         let inside = spec.netns.links()?;
         inside.up(inside.index("lo").await?, "lo").await?;
         let index = inside.index(spec.container_ifname).await?;

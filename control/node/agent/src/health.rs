@@ -218,6 +218,7 @@ impl HealthMonitor {
         reading.traffic.keep_only(&plane.traffic_troubles());
         reading.plain = plane.plain_health();
         reading.repairs = recent_repairs();
+        reading.unrepaired = plane.unrepaired();
         if plane.last_error().is_empty() {
             (reading.data_plane_error, reading.data_plane_failed_since) = (String::new(), None);
         }
@@ -264,7 +265,7 @@ impl HealthMonitor {
             data_plane_error,
             requests_error: plane.requests_error().unwrap_or_default(),
             repairs: recent_repairs(),
-            unrepaired: Vec::new(),
+            unrepaired: plane.unrepaired(),
         };
         reading.set_overlay(&plane.suspect_paths(), now);
         reading

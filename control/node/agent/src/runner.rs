@@ -278,6 +278,10 @@ impl RunnerContext {
             end = self.follow(assigned, id, orders, before) => end,
             never = checks => match never {},
             () = self.network_lost(assigned, id) => Err(Stop::NetworkLost),
+            error = self.plane.interface_lost(&assigned.task.id) => {
+                self.stop(Some(id)).await;
+                Err(failed(format!("its network interface cannot be restored: {error}")))
+            }
             never = self.follow_resolvers(&assigned.task.spec, id) => match never {},
         }
     }

@@ -188,7 +188,7 @@ mod tests {
         let mut input = input(false);
         let mut task = task("b", "n2", false, 12);
         assert!(removal_reason(&input, Some(&task)).contains("drain"));
-        let silent = &mut std::sync::Arc::make_mut(&mut input.node).silent;
+        let silent = &mut Arc::make_mut(&mut input.node).silent;
         silent.insert("k".to_owned(), shoal_decisions::traffic::Silence::Brief);
         assert!(removal_reason(&input, Some(&task)).contains("does not respond"));
         task.ended = true;

@@ -61,6 +61,10 @@ impl KnownResults {
         self.handle_results(node, report.results);
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.nodes.values().all(NodeResults::is_empty)
+    }
+
     /// The lowest version if none is known.
     pub(crate) fn version_of(&self, node: &str) -> ResultVersion {
         self.versions.get(node).copied().unwrap_or_default()

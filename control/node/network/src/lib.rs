@@ -5,7 +5,7 @@
 //! [`NodePlane`] has the node's present data plane, with or without a cluster. Each [`Plane`]
 //! creates the containers' namespaces and veth pairs, and applies the leader's table and its own
 //! endpoints to the load balancer's maps and to the `shoal net` process. [`OwnNetworks`] has the
-//! networks that belong to this node alone, and their files. The pure cores are `tables`,
+//! networks that belong to this node alone, and their files. The pure cores are `state`, `tables`,
 //! `incremental`, `services`, `direct`, `cuts`, most of `inspect`, and the readers of clients'
 //! requests in `own_networks`.
 //!
@@ -41,6 +41,7 @@ mod plugins;
 mod policies;
 mod ports;
 mod services;
+mod state;
 mod supervisor;
 mod tables;
 mod teardown;

@@ -15,8 +15,9 @@ mod run_time;
 use crate::{ArrivingAddress, Bans, Configuration, NetworkDefinition, NetworkPlugins};
 use crate::{
     attachable::ClusterNetworks,
-    plane::{OVERLAY, Plane, PlaneNode, PlanePaths, launch, overlay_mtu},
+    plane::{OVERLAY, Plane, PlanePaths, launch, overlay_mtu},
     ports::{TCP, UDP},
+    state::PlaneNode,
     supervisor::{NetCommand, NetSupervisor, RUNTIME},
 };
 use anyhow::{Context, Result, bail};
@@ -297,6 +298,12 @@ impl NodePlane {
     pub fn firewall_health(&self) -> shoal_model::FirewallHealth {
         let present = self.present.read().clone();
         present.map_or_else(|| self.config.edge.firewall.health(), |plane| plane.firewall_health())
+    }
+
+    /// The objects of the data plane that cannot be repaired.
+    pub fn unrepaired(&self) -> Vec<shoal_model::UnrepairedObject> {
+        let present = self.present.read().clone();
+        present.map_or_else(Vec::new, |plane| plane.unrepaired())
     }
 
     /// Makes the networks of the cluster available to single containers.

@@ -89,6 +89,8 @@ impl TaskPolicies {
                 known.iter().map(|l| (*service, without_tasks(*service, Arc::clone(&l.policy)))),
             );
         }
+        // A repair may have given a container another veth.
+        let by_task = BTreeMap::from_iter(in_force.values().map(|old| (old.task, *old)));
         for (task, endpoint) in local {
             let policy = match self.tasks.get(task) {
                 Some(service) => self.of(*service).map(|known| EgressPolicy {
@@ -97,7 +99,7 @@ impl TaskPolicies {
                     list: known.labels,
                     watches: known.policy.watches.into(),
                 }),
-                None => in_force.get(&endpoint.ifindex).filter(|old| old.task == id(task)).copied(),
+                None => by_task.get(&id(task)).copied(),
             };
             kernel.containers.insert(endpoint.ifindex, policy);
             let Some(EgressPolicy { service, watches, .. }) = policy else { continue };

@@ -86,6 +86,10 @@ pub(crate) struct LocalEndpoint {
     /// networks have this source, unless the container's process binds to another address.
     #[serde(default)]
     pub(crate) outside: Vec<IpAddr>,
+    /// The addresses and routes of its veth, from which a lost veth pair is made again. Releases up to
+    /// 0.6.0 did not record them.
+    #[serde(default)]
+    pub(crate) attachments: Option<Vec<Attachment>>,
     /// MTU of both veths, bytes.
     #[serde(default)]
     pub(crate) mtu: u32,

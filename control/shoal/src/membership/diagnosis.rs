@@ -134,6 +134,7 @@ impl Membership {
             oom_kills: shoal_agent::oom_kills(&self.host.runtime, now()),
             firewall: self.host.plane.firewall_health(),
             repairs: shoal_agent::recent_repairs(),
+            unrepaired: self.host.plane.unrepaired(),
             ..NodeHealth::default()
         };
         let health = member.as_ref().map_or_else(alone, |member| member.agent.health());

@@ -8,7 +8,7 @@
 //! ```
 use super::Lb;
 use crate::{
-    Contents, LbError, ProgramGroup, Resize, attach, bpffs,
+    Contents, LbError, ProgramGroup, Resize,
     groups::{self, Groups},
     programs,
     resize::{Purpose, Sizes},
@@ -58,10 +58,12 @@ impl Lb {
     ///
     /// # Errors
     /// When a map cannot be opened, or a failed resize has not been repeated yet.
-    pub fn plan_group(&self, group: ProgramGroup) -> Result<Option<PlannedGroup>, LbError> {
+    pub fn plan_group(&mut self, group: ProgramGroup) -> Result<Option<PlannedGroup>, LbError> {
         if self.has_group(group) {
             return Ok(None);
         }
+        // The loader would create new maps in place of missing pins.
+        self.restore_pins()?;
         let plan = Resize {
             dir: self.dir.clone(),
             machine: self.machine,
@@ -89,11 +91,10 @@ impl Lb {
         programs::pin(&mut ebpf, &self.dir, self.stamp, &plan.groups)?;
         self.programs.adopt(&self.dir, self.stamp, &plan.groups)?;
         if plan.groups.contains(&ProgramGroup::Containers) {
-            let cgroup = bpffs::open_cgroup(&self.cgroup)?;
-            attach::at_cgroup(&mut self.programs, &self.dir, &self.cgroup, &cgroup, self.uses_bbr)?;
+            self.attach_socket_programs()?;
         }
         self.groups.extend(plan.groups);
-        Ok(())
+        self.hold_pins()
     }
 
     /// The socket programs act only on callers, so they must be attached before the first one.

@@ -34,6 +34,7 @@ impl Lb {
         if plan.replaces != self.stamp || plan.groups != self.groups {
             return Ok(());
         }
+        self.restore_pins()?;
         let cgroup = bpffs::open_cgroup(&self.cgroup)?;
         let owners = Arc::clone(&self.plain_owners);
         let mut owners = owners.lock();
@@ -62,7 +63,7 @@ impl Lb {
         self.current = current;
         self.step = Some(plan.step);
         info!(sizes = ?plan.sizes, connection_tables = ?plan.step, "BPF maps resized");
-        Ok(())
+        self.hold_pins()
     }
 
     /// Makes the cluster tables large enough for this many entries each.

@@ -1,5 +1,5 @@
 //! What a user of the host can send by binding a socket to a device.
-use crate::bench::{Bench, bench_each, run};
+use crate::bench::{Bench, bench_each, overlay, run, uplink};
 use rustix::{process::Uid, thread::set_thread_uid};
 use shoal_lb::{DirectTable, LbTable};
 use shoal_maps::{GENEVE_PORT, LAYOUT_VERSION};
@@ -66,7 +66,7 @@ fn only_root_sends_into_the_tunnel_or_into_a_container() {
             assert_eq!(sends(USER, device), [true; 3], "the kernel allows it");
         }
         let mut lb = bench.open();
-        lb.attach_overlay("ov0").unwrap();
+        lb.attach_post(&overlay("ov0")).unwrap();
         lb.attach_container("shv-1").unwrap();
         drop(lb);
         for device in devices {
@@ -90,7 +90,7 @@ fn no_socket_sends_packets_of_transport_direct_and_other_tunnels_still_work() {
     bench_each("forged", |bench| {
         add_device("up0");
         let mut lb = bench.open();
-        lb.attach_uplinks(&["up0"]).unwrap();
+        lb.attach_post(&uplink("up0")).unwrap();
         let ports = vec![(shoal_lb::Protocol::Tcp, 8_080)];
         let direct = DirectTable { ports, nodes: [(PEER, PEER)].into() };
         lb.apply(&LbTable { direct, ..LbTable::default() }).unwrap();

@@ -1,6 +1,6 @@
 //! The load balancer on the running kernel. Each test has its own mount and network namespaces, BPF
 //! file system and control group, which end with it.
-use crate::bench::{Bench, bench_by, bench_each, chain, run};
+use crate::bench::{Bench, bench_by, bench_each, chain, overlay, run, uplink};
 use aya::maps::{Array, Map, MapData, PerCpuHashMap, PerCpuValues};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use shoal_lb::{
@@ -392,8 +392,8 @@ fn programs_stay_on_interfaces_over_restarts_and_are_detached_on_request() {
         run("ip link add ov0 type veth peer name ov1");
         let mut lb = bench.open();
         lb.attach_container("shv-1").unwrap();
-        lb.attach_uplinks(&["up.1"]).unwrap();
-        lb.attach_overlay("ov0").unwrap();
+        lb.attach_post(&uplink("up.1")).unwrap();
+        lb.attach_post(&overlay("ov0")).unwrap();
         lb.attach_container("shv-1").unwrap();
         drop(lb);
         for ifname in ["shv-1", "up.1", "ov0"] {
@@ -402,12 +402,12 @@ fn programs_stay_on_interfaces_over_restarts_and_are_detached_on_request() {
 
         let mut lb = bench.open();
         assert_eq!(lb.attached_containers().unwrap(), ["shv-1"]);
-        lb.attach_uplinks(&["up.1", "up.2"]).unwrap();
+        lb.attach_post(&uplink("up.2")).unwrap();
         assert_eq!((programs_at("up.1"), programs_at("up.2")), (1, 1));
-        lb.attach_uplinks(&["up.2"]).unwrap();
+        lb.detach_post(&uplink("up.1")).unwrap();
         assert_eq!((programs_at("up.1"), programs_at("up.2")), (0, 1), "no uplink any more");
-        lb.detach_uplink("up.2").unwrap();
-        lb.detach_overlay("ov0").unwrap();
+        lb.detach_post(&uplink("up.2")).unwrap();
+        lb.detach_post(&overlay("ov0")).unwrap();
         assert_eq!((programs_at("up.2"), programs_at("ov0")), (0, 0));
 
         // A new interface with the same name has no programs.
@@ -438,7 +438,7 @@ fn own_filters_get_the_new_program_and_foreign_ones_stay_unchanged() {
         run("ip link add shv-1 type veth peer name c1");
         run("ip link add ov0 type veth peer name ov1");
         let mut lb = bench.open();
-        lb.attach_overlay("ov0").unwrap();
+        lb.attach_post(&overlay("ov0")).unwrap();
         // One filter belongs to a firewall, one has the load balancer's priority.
         run("tc qdisc add dev shv-1 clsact");
         run("tc filter add dev shv-1 ingress pref 10 protocol all u32 match u32 0 0");
@@ -505,9 +505,9 @@ fn a_filter_is_attached_to_an_existing_ingress_qdisc() {
         run("ip link add up0 type veth peer name up1");
         run("tc qdisc add dev up0 ingress");
         let mut lb = bench.open();
-        lb.attach_uplinks(&["up0"]).unwrap();
+        lb.attach_post(&uplink("up0")).unwrap();
         assert_eq!(programs_at("up0"), 1);
-        lb.detach_uplink("up0").unwrap();
+        lb.detach_post(&uplink("up0")).unwrap();
         assert_eq!(programs_at("up0"), 0);
     });
 }
@@ -537,14 +537,14 @@ fn the_old_layout_works_until_the_new_one_has_its_tables_and_attachments() {
         let mut lb = bench.open();
         lb.attach_container("shv-1").unwrap();
         lb.attach_container("shv-2").unwrap();
-        lb.attach_uplinks(&["up0"]).unwrap();
+        lb.attach_post(&uplink("up0")).unwrap();
         lb.apply(&web(&[11], &[])).unwrap();
         drop(lb);
         let (now, old) = (dir(bench), bench.config.bpf_root.join("v0"));
         fs::rename(&now, &old).unwrap();
 
         let mut lb = bench.open();
-        lb.attach_uplinks(&["up0"]).unwrap();
+        lb.attach_post(&uplink("up0")).unwrap();
         run("ip link del shv-2");
         let mut refused = web(&[11], &[]);
         refused.ports[0].published = 0;

@@ -1,5 +1,5 @@
 //! What a node that has left its cluster keeps.
-use crate::bench::{Bench, bench_each, run};
+use crate::bench::{Bench, bench_each, run, uplink};
 use shoal_lb::{Contents, LbTable, VipEntry};
 use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt as _};
 
@@ -20,7 +20,7 @@ fn only_the_loaded_programs_stay_and_the_next_start_adopts_them() {
         run("ip link add up0 type veth peer name up1");
         let mut lb = bench.open();
         lb.attach_container("shv-1").unwrap();
-        lb.attach_uplinks(&["up0"]).unwrap();
+        lb.attach_post(&uplink("up0")).unwrap();
         let vip = VipEntry {
             service: "web".into(),
             network: "app".into(),

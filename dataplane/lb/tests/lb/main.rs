@@ -10,5 +10,6 @@ mod kernel;
 mod leaving;
 mod loading;
 mod model;
+mod repairs;
 mod tables;
 mod xdp;

@@ -1,5 +1,5 @@
 //! The XDP program, attached to a real link.
-use crate::bench::{Bench, bench_by, bench_each, run};
+use crate::bench::{Bench, bench_by, bench_each, run, uplink};
 use shoal_lb::{DirectTable, LbTable, Protocol, XdpUplink};
 use std::{fs, process::Command};
 
@@ -35,7 +35,7 @@ fn the_program_outlives_the_daemon_is_replaced_by_the_next_one_and_detached_on_r
     bench_by(shoal_lb::probe_host().hook(), "xdp", |bench| {
         add_uplink();
         let mut lb = bench.open();
-        lb.attach_uplinks(&["up.0"]).unwrap();
+        lb.attach_post(&uplink("up.0")).unwrap();
         lb.apply(&LbTable::default()).unwrap();
         assert!(!has_xdp_program(), "unasked");
         lb.attach_xdp(&uplink()).unwrap();
@@ -60,7 +60,7 @@ fn other_nodes_are_trusted_outside_the_tunnel_only_while_a_service_is_direct() {
     bench_each("direct", |bench| {
         add_uplink();
         let mut lb = bench.open();
-        lb.attach_uplinks(&["up.0"]).unwrap();
+        lb.attach_post(&uplink("up.0")).unwrap();
         let direct = DirectTable {
             ports: vec![(Protocol::Tcp, 80)],
             nodes: [([10, 0, 0, 3].into(), [192, 0, 2, 3].into())].into(),
@@ -72,7 +72,7 @@ fn other_nodes_are_trusted_outside_the_tunnel_only_while_a_service_is_direct() {
         // It also removes what an earlier daemon has written.
         drop(lb);
         let mut lb = bench.open();
-        lb.attach_uplinks(&["up.0"]).unwrap();
+        lb.attach_post(&uplink("up.0")).unwrap();
         lb.apply(&LbTable::default()).unwrap();
         assert_eq!(pins(bench, "-from_node-"), 0);
         lb.release_pins().unwrap();

@@ -21,8 +21,8 @@ use super::{
 use crate::{LinksError, has_ipv6};
 use std::io;
 
-const TABLE: &[u8] = b"shoal_egress\0";
-const CHAIN: &[u8] = b"prerouting\0";
+pub(super) const TABLE: &[u8] = b"shoal_egress\0";
+pub(super) const CHAIN: &[u8] = b"prerouting\0";
 /// Before all rules of the operator, and before connection tracking.
 const FIRST: i32 = i32::MIN + 1;
 /// First byte of the link header that the programs write: that of a group's MAC address.

@@ -445,20 +445,26 @@ fn the_host_has_an_address_and_a_route_on_each_network_of_its_own() {
         links.ensure_host_veth(macs).await.unwrap();
         let all = networks(&["172.17.0.1/16", "172.18.0.1/24", "fd00:18::1/64"]);
         for _ in 0..2 {
-            links.set_gateways(&all, macs).await.unwrap();
+            for gateway in &all {
+                links.add_gateway(*gateway, macs).await.unwrap();
+            }
             for (to, from) in [("172.18.0.9", "172.18.0.1"), ("fd00:18::9", "fd00:18::1")] {
                 let route = ip(&host.netns, &format!("route get {to}"));
                 assert!(route.contains("dev shoal-host") && route.contains(from), "{route}");
             }
         }
         assert!(!links.routes().await.unwrap().keys().any(|(to, _)| to.is_ipv4()));
-        links.set_gateways(&networks(&["172.17.0.1/16"]), macs).await.unwrap();
+        let host_end = links.index("shoal-host").await.unwrap();
+        assert!(links.addresses_on(host_end).await.unwrap().is_superset(&all));
+        for gateway in networks(&["172.18.0.1/24", "fd00:18::1/64"]) {
+            links.remove_gateway(gateway, macs).await.unwrap();
+        }
         let left = ["-4 route", "-6 route", "address show dev shoal-host"];
         let left = left.map(|shown| ip(&host.netns, shown)).concat();
         assert!(left.contains("172.17.0.0/16 via 169.254.83.104"), "{left}");
         assert!(!left.contains("172.18") && !left.contains("fd00:18"), "{left}");
         // Containers of the cluster's networks still get answers from the host.
-        links.set_gateways(&BTreeSet::new(), macs).await.unwrap();
+        links.remove_gateway("172.17.0.1/16".parse().unwrap(), macs).await.unwrap();
         let left = ["-4 route", "neighbour show nud permanent"].map(|shown| ip(&host.netns, shown));
         assert!(left.iter().all(|shown| shown.contains("169.254.83.104")), "{left:?}");
         assert!(left.iter().all(|shown| shown.contains("172.17.83.104")), "{left:?}");

@@ -107,6 +107,7 @@ fn endpoint(at: NetAddresses) -> LocalEndpoint {
         ports: vec![],
         resolvers: vec![],
         outside: vec![],
+        attachments: None,
         serving: false,
         container: None,
         children: vec![],

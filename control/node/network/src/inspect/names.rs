@@ -215,6 +215,7 @@ mod tests {
             max_mtu: None,
             ports: vec![],
             outside: vec![],
+            attachments: None,
             netns: "/x".into(),
             netns_cookie: 77,
             host_ifname: "v".into(),

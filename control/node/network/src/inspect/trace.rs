@@ -586,6 +586,7 @@ mod tests {
             ports: vec![],
             resolvers: vec![],
             outside: vec![],
+            attachments: None,
             serving: true,
             container: None,
             children: vec![],

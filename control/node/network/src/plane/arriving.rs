@@ -15,7 +15,7 @@ pub struct ArrivingAddress {
 
 impl ArrivingAddress {
     pub(crate) fn new(plane: Arc<Plane>, address: IpAddr) -> ArrivingAddress {
-        plane.desired.lock().arriving.insert(address);
+        plane.core.change(|state| state.handle_arriving(address));
         ArrivingAddress { plane, address }
     }
 
@@ -31,7 +31,6 @@ impl ArrivingAddress {
 
 impl Drop for ArrivingAddress {
     fn drop(&mut self) {
-        self.plane.desired.lock().arriving.remove(&self.address);
-        self.plane.request_update();
+        self.plane.core.change(|state| state.handle_arrived(self.address));
     }
 }

@@ -123,9 +123,9 @@ impl CallObserver {
     }
 
     fn update_names(&mut self) {
-        let version = Some(*self.plane.requested.borrow());
+        let version = Some(self.plane.core.read().version);
         if self.names_version != version {
-            let desired = self.plane.desired.lock();
+            let desired = self.plane.core.read();
             self.names = Names::new(&desired.named_table(), &desired.node, &desired.local, "");
             self.names_version = version;
         }
@@ -133,7 +133,7 @@ impl CallObserver {
 
     /// The tasks that have a network namespace of their own, by its cookie.
     fn containers(&self, tasks: &BTreeSet<String>) -> BTreeMap<u64, Container> {
-        let desired = self.plane.desired.lock();
+        let desired = self.plane.core.read();
         let container = |task: &String| {
             let endpoint = desired.local.get(task)?;
             let container = Container { task: task.clone(), netns: endpoint.netns.clone() };

@@ -1,7 +1,8 @@
 //! Applies the results of readiness checks to the data plane.
-use super::{DesiredState, Plane, PlanePaths};
+use super::{Plane, PlanePaths};
 use crate::{
-    checks::{CheckingNodes, KnownResults, ResultUpdate, unserved},
+    checks::{CheckingNodes, KnownResults, ResultUpdate},
+    state::{CheckState, NodeState},
     tables::addresses,
 };
 use anyhow::Result;
@@ -9,7 +10,7 @@ use shoal_common::{Durability, JsonFile, OnDamage, boxed, replace_file, spawn_bl
 use shoal_decisions::traffic::Pool;
 use shoal_links::{Connected, NetNs, Transport, destroy_sockets};
 use shoal_model::{
-    NodeHealth, NodeTable,
+    NodeHealth,
     checks::{
         CheckKind, CheckProblem, CheckResult, NodeResults, ResultReport, ResultVersion, TaskResults,
     },
@@ -23,83 +24,44 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// The data plane's part in readiness checks.
-pub(super) struct CheckState {
-    known: KnownResults,
-    /// Passes `known` to the next daemon or supervisor, which would otherwise withdraw every task.
-    file: PathBuf,
-    own: watch::Sender<ResultReport>,
-    nodes: watch::Sender<CheckingNodes>,
-    unserved: watch::Sender<BTreeSet<String>>,
-}
-
-impl CheckState {
-    pub(super) fn load(paths: &PlanePaths, node: &str) -> Result<CheckState> {
-        let file = paths.netns.with_file_name("readiness.json");
-        let known: KnownResults =
-            JsonFile::new(&file, OnDamage::Ignore).read()?.unwrap_or_default();
-        let version = next_version(known.version_of(node));
-        let own = watch::Sender::new(ResultReport { version, results: known.of_node(node) });
-        Ok(CheckState {
-            known,
-            file,
-            own,
-            nodes: watch::Sender::default(),
-            unserved: watch::Sender::default(),
-        })
+impl PlanePaths {
+    /// Passes the known results to the next daemon or supervisor, which would otherwise withdraw every
+    /// task.
+    pub(super) fn check_results(&self) -> PathBuf {
+        self.netns.with_file_name("readiness.json")
     }
 
-    /// Ends the streams to other nodes, so that they no longer take the results for current.
-    pub(super) fn end(&mut self) {
-        self.own = watch::Sender::default();
+    pub(super) fn load_checks(&self, node: &str) -> Result<CheckState> {
+        let known: Option<KnownResults> =
+            JsonFile::new(self.check_results(), OnDamage::Ignore).read()?;
+        Ok(CheckState::new(known.unwrap_or_default(), node, clock()))
     }
 
-    fn apply_to(&self, table: &NodeTable) -> NodeTable {
-        let table = self.known.applied_to(table);
-        let unserved = unserved(&table);
-        if *self.unserved.borrow() != unserved {
-            self.unserved.send_replace(unserved);
-        }
-        table
-    }
-
-    fn save(&self) -> Result<()> {
-        Ok(replace_file(&self.file, &serde_json::to_vec(&self.known)?, Durability::ProcessEnd)?)
+    pub(super) fn save_checks(&self, checks: &CheckState) -> Result<()> {
+        let content = serde_json::to_vec(&checks.known)?;
+        Ok(replace_file(&self.check_results(), &content, Durability::ProcessEnd)?)
     }
 }
 
-/// Follows the clock, because a reboot loses the saved version. If the clock was also set back,
-/// other nodes accept the lower version once they have fetched it directly.
-fn next_version(previous: ResultVersion) -> ResultVersion {
-    let micros = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_micros() as u64);
-    ResultVersion(micros.max(previous.0.saturating_add(1)))
-}
-
-impl DesiredState {
-    /// Returns a manager's table with the known results, and notes whose results it needs.
-    pub(super) fn with_check_results(&self, table: &NodeTable) -> NodeTable {
-        let nodes = self.checks.known.needs(table, &self.node.node_id);
-        if *self.checks.nodes.borrow() != nodes {
-            self.checks.nodes.send_replace(nodes);
-        }
-        self.checks.apply_to(table)
-    }
+/// The time of day in microseconds.
+fn clock() -> u64 {
+    UNIX_EPOCH.elapsed().map_or(0, |time| time.as_micros() as u64)
 }
 
 impl Plane {
     /// Follows the results of this node's own tasks.
     pub fn own_check_results(&self) -> watch::Receiver<ResultReport> {
-        self.desired.lock().checks.own.subscribe()
+        self.core.own_results()
     }
 
     /// Follows the nodes whose results this node needs.
     pub fn checking_nodes(&self) -> watch::Receiver<CheckingNodes> {
-        self.desired.lock().checks.nodes.subscribe()
+        self.core.checking_nodes()
     }
 
     /// Follows the IDs of the services whose tasks are all withdrawn.
     pub fn unserved_services(&self) -> watch::Receiver<BTreeSet<String>> {
-        self.desired.lock().checks.unserved.subscribe()
+        self.core.unserved()
     }
 
     /// Sets the result of a local task's check, and returns the previous one.
@@ -124,7 +86,7 @@ impl Plane {
 
     /// Changes a local task's results. A task without any result is left out of the reports.
     pub fn change_check_results(&self, task: &str, change: impl FnOnce(&mut TaskResults)) {
-        let before = self.own_check_results().borrow().results.get(task).cloned();
+        let before = self.core.read().checks.own.results.get(task).cloned();
         let before = before.unwrap_or_default();
         let mut after = before.clone();
         change(&mut after);
@@ -142,44 +104,29 @@ impl Plane {
 
     /// Sets the services whose results of Traefik's checks this node's proxy needs.
     pub(super) fn follow_route_checks(&self, services: BTreeSet<String>) {
-        let mut desired = self.desired.lock();
-        if desired.checks.known.routed != services {
-            desired.checks.known.routed = services;
-            self.apply_results(desired);
+        if self.core.read().checks.known.routed != services {
+            self.change_results(|state| state.handle_route_checks(services));
         }
     }
 
     /// The version of another node's known results, which an earlier daemon may have saved.
     pub fn result_version(&self, node: &str) -> ResultVersion {
-        self.desired.lock().checks.known.version_of(node)
+        self.core.read().checks.known.version_of(node)
     }
 
     /// Applies changes of other nodes' results, by node ID, in one update of the table.
     pub fn update_node_results(&self, updates: BTreeMap<String, ResultUpdate>) {
-        let mut desired = self.desired.lock();
-        for (node, update) in updates {
-            desired.checks.known.handle_update(&node, update);
-        }
-        self.apply_results(desired);
+        self.change_results(|state| state.handle_node_results(updates));
     }
 
-    /// Drops the results of nodes that are neither needed nor followed. An open stream would not
-    /// repeat its results if they were needed again.
+    /// Drops the results of nodes that are neither needed nor followed.
     pub fn forget_unused_results(&self, is_followed: impl Fn(&str) -> bool) {
-        let desired = &mut *self.desired.lock();
-        // Before the first table, any saved result may be needed.
-        if desired.generation == 0 {
-            return;
-        }
-        let needed = desired.checks.nodes.borrow();
-        desired.checks.known.retain_nodes(|node| {
-            node == desired.node.node_id || needed.peers.contains_key(node) || is_followed(node)
-        });
+        self.core.change(|state| state.handle_followed_nodes(is_followed));
     }
 
     /// The problems with the checks of the services that this node balances.
     pub fn check_problems(&self) -> Vec<CheckProblem> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let all = desired.checks.known.problems(&desired.table).into_iter();
         all.take(NodeHealth::MAX_ENTRIES).collect()
     }
@@ -202,7 +149,7 @@ impl Plane {
     }
 
     fn member_addresses(&self, service: &str) -> BTreeSet<IpAddr> {
-        let table = Arc::clone(&self.desired.lock().table);
+        let table = Arc::clone(&self.core.read().table);
         let pools = Pool::all(&table);
         let own = pools.iter().filter(|pool| pool.members.iter().any(|it| it.id == service));
         let tasks = own.flat_map(Pool::tasks);
@@ -210,30 +157,18 @@ impl Plane {
     }
 
     fn change_own_results(&self, change: impl FnOnce(&mut NodeResults)) {
-        let mut desired = self.desired.lock();
-        let node = desired.node.node_id.clone();
-        let mut own = desired.checks.own.borrow().clone();
-        own.version = next_version(own.version);
-        change(&mut own.results);
-        own.results.retain(|task, _| desired.local.contains_key(task));
-        desired.checks.own.send_replace(own.clone());
-        desired.checks.known.handle_report(&node, own);
-        self.apply_results(desired);
+        self.change_results(|state| state.handle_own_results(change, clock()));
     }
 
-    fn apply_results(&self, mut desired: parking_lot::MutexGuard<'_, DesiredState>) {
-        let before = Arc::clone(&desired.table);
-        desired.checks.known.forget_former_primaries(&before);
-        if let Err(error) = desired.checks.save() {
-            tracing::warn!("cannot save the results of readiness checks: {error:#}");
-            // No results are safer than outdated ones.
-            let _ = std::fs::remove_file(&desired.checks.file);
-        }
-        let table = desired.with_check_results(&before);
-        if table != *before {
-            desired.table = Arc::new(table);
-            drop(desired);
-            self.request_table_update();
-        }
+    /// Saves the results before any table or other node learns of them.
+    fn change_results(&self, change: impl FnOnce(&mut NodeState)) {
+        self.core.change(|state| {
+            change(state);
+            if let Err(error) = self.paths.save_checks(&state.checks) {
+                tracing::warn!("cannot save the results of readiness checks: {error:#}");
+                // No results are safer than outdated ones.
+                let _ = std::fs::remove_file(self.paths.check_results());
+            }
+        });
     }
 }

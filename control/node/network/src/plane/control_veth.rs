@@ -59,7 +59,7 @@ impl Plane {
     /// If the node is no peer, or refuses.
     #[boxed]
     pub async fn connect_to_peer(&self, node: &str, dscp: u8) -> io::Result<TcpStream> {
-        let peer = self.desired.lock().table.peers.get(node).map(|peer| peer.overlay);
+        let peer = self.core.read().table.peers.get(node).map(|peer| peer.overlay);
         let peer = peer.ok_or_else(|| io::Error::other("the node is no peer in the overlay"))?;
         let mut veths = self.control_veth.subscribe();
         let veth = veths.wait_for(Option::is_some).await.map_err(io::Error::other)?.clone();
@@ -72,7 +72,7 @@ impl Plane {
 
     /// Whether the tunnel reaches a node at a public address, and without a relay.
     pub fn has_direct_internet_path(&self, node: &str) -> bool {
-        let key = self.desired.lock().table.peers.get(node).map(|peer| peer.public_key.clone());
+        let key = self.core.read().table.peers.get(node).map(|peer| peer.public_key.clone());
         let status = self.status.lock();
         let peer = status.peers.iter().find(|peer| Some(&peer.public_key) == key.as_ref());
         peer.is_some_and(|peer| peer.path == PathKind::Direct.name() && !peer.unresponsive)
@@ -95,7 +95,7 @@ impl Plane {
     /// do not wait for this. Never returns.
     #[boxed]
     pub async fn keep_control_veth(self: Arc<Self>) {
-        let mut updates = self.completed.subscribe();
+        let mut updates = self.core.completed();
         let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
         loop {
             updates.mark_unchanged();
@@ -120,7 +120,7 @@ impl Plane {
 
     /// `None` if the present veth has them already, or if none is needed yet.
     fn new_control_settings(&self) -> Option<Settings> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         if desired.table.peers.is_empty() || desired.node.overlay_mtu == 0 {
             return None;
         }
@@ -130,12 +130,12 @@ impl Plane {
             mtu: desired.node.overlay_mtu,
         };
         let present = self.control_veth.borrow().as_ref().map(|veth| veth.settings);
-        (present != Some(settings)).then_some(settings)
+        (present != Some(settings) || desired.node.control_ifindex == 0).then_some(settings)
     }
 
     async fn create_control_veth(&self, settings: Settings) -> Result<()> {
         self.load_programs(ProgramGroup::Control).await?;
-        self.control_veth.send_replace(None);
+        self.forget_control_veth();
         // The sockets of an earlier process may keep its namespace, and so its veth, for a while.
         self.links.remove(CONTROL_VETH).await?;
         let netns = block_in_place(NetNs::anonymous)?;
@@ -157,16 +157,22 @@ impl Plane {
         };
         let veth = self.links.attach_veth(&spec).await?;
         block_in_place(|| self.with_lb(|lb| lb.attach_control(Some(CONTROL_VETH))))?;
-        self.desired.lock().node.control_ifindex = veth.ifindex;
+        self.core.change(|state| state.handle_control_veth(veth.ifindex));
         self.wait_until_applied().await?;
         tracing::debug!(?settings, "calls between nodes can use the tunnel");
         self.control_veth.send_replace(Some(ControlVeth { settings, netns }));
         Ok(())
     }
 
+    /// Makes [`Plane::keep_control_veth`] create another veth after the next update.
+    pub(super) fn forget_control_veth(&self) {
+        self.control_veth.send_replace(None);
+        self.core.change(|state| state.handle_control_veth(0));
+    }
+
     /// The caller has ended [`Plane::keep_control_veth`].
     pub(super) async fn remove_control_veth(&self) -> Result<()> {
-        self.control_veth.send_replace(None);
+        self.forget_control_veth();
         self.links.remove(CONTROL_VETH).await?;
         if let Some(lb) = self.lb.lock().as_mut() {
             lb.attach_control(None)?;

@@ -32,13 +32,13 @@ pub enum CallerNode {
 impl Plane {
     /// Whether it has applied a table of the managers. Before that it does not know the tasks of others.
     pub fn has_table(&self) -> bool {
-        *self.applied.borrow() > 0
+        self.core.read().applied_generation > 0
     }
 
     /// The connections to a local task that may be those of proxies between services.
     #[boxed]
     pub async fn connections_to(&self, task: &str) -> BTreeMap<CallerNode, Vec<Ends>> {
-        let table = Arc::clone(&self.desired.lock().table);
+        let table = Arc::clone(&self.core.read().table);
         let own = table.services.iter().find(|service| {
             (!service.options.requests.is_empty() || service.options.canary.is_some())
                 && service.tasks.iter().any(|one| one.id == task)
@@ -56,7 +56,7 @@ impl Plane {
     pub async fn identify(&self, asker: Option<&str>, connections: &[Ends]) -> Vec<bool> {
         let cgroups = self.requests.cgroups.lock().clone();
         let (namespaces, allowed) = {
-            let desired = self.desired.lock();
+            let desired = self.core.read();
             let peer = asker.and_then(|id| desired.table.peers.get(id));
             let tasks =
                 BTreeSet::from_iter(peer.iter().flat_map(|p| &p.allowed_ips).map(|n| n.ip()));

@@ -1,4 +1,4 @@
-//! The host's firewall: keeps Shoal's rules in it, and finds the published ports that it closes.
+//! The host's firewall: finds the published ports that it closes.
 use super::{HostFirewall, Plane, egress_firewall::EgressState};
 use crate::ports::{answers_at, on_node};
 use crate::{direct::direct, tables::NodeLinks};
@@ -8,7 +8,7 @@ use shoal_lb::{
     model::Probe,
     probe_firewall,
 };
-use shoal_links::{PriorityTag, set_firewall_rules, set_precedence_over_nat};
+use shoal_links::{PriorityTag, RuleSet};
 use shoal_model::{FirewallBypass, FirewallHealth, FirewallProgram, NodeHealth, PortRange};
 use std::{
     collections::BTreeSet,
@@ -18,9 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-const TAG: PriorityTag = PriorityTag { mask: TAGGED, value: ASKED };
-/// The interface that a host has while it is in a swarm of Docker's.
-const DOCKER_SWARM_BRIDGE: &str = "docker_gwbridge";
+pub(super) const TAG: PriorityTag = PriorityTag { mask: TAGGED, value: ASKED };
 /// A client that no rule admits by its address (RFC 5737, RFC 3849).
 pub(super) const UNKNOWN_V4: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 83);
 pub(super) const UNKNOWN_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0x5368, 0, 0, 0, 0, 1);
@@ -36,19 +34,10 @@ pub(super) const LEGACY_INTERVAL: Duration = Duration::from_secs(15);
 /// What is known of the firewall.
 #[derive(Default)]
 pub(super) struct FirewallState {
-    /// Why Shoal's rules cannot be added.
-    error: Option<String>,
     probed: Option<Probed>,
     /// How often the rules have changed.
     changes: u64,
     pub(super) egress: EgressState,
-}
-
-impl FirewallState {
-    /// Whether one of Shoal's rules could not be added.
-    pub(super) fn has_error(&self) -> bool {
-        self.error.is_some() || self.egress.error.is_some()
-    }
 }
 
 struct Probed {
@@ -58,29 +47,6 @@ struct Probed {
 }
 
 impl Plane {
-    /// Adds Shoal's rules where they are missing, as after `nft flush ruleset`. Returns whether the
-    /// programs can ask the firewall.
-    pub(super) async fn update_firewall(&self) -> bool {
-        let is_on = self.edge.firewall == HostFirewall::On;
-        let error = set_firewall_rules(is_on.then_some(TAG)).err().filter(|_| is_on);
-        let error = error.map(|error| format!("{:#}", anyhow::Error::from(error)));
-        match &error {
-            Some(error) if self.errors.is_new("firewall", error) => {
-                tracing::warn!("published ports are open whatever the firewall says: {error}");
-            }
-            Some(_) => {}
-            None => self.errors.clear("firewall"),
-        }
-        let asks = is_on && error.is_none();
-        self.firewall.lock().error = error;
-        // While a swarm of Docker's moves here, both publish the same ports, and Shoal's must win.
-        let is_beside_swarm = self.links.index(DOCKER_SWARM_BRIDGE).await.is_ok();
-        if asks && let Err(error) = set_precedence_over_nat(is_beside_swarm.then_some(TAG)) {
-            tracing::debug!(%error, "Docker keeps the ports that both publish");
-        }
-        asks
-    }
-
     /// Makes the next [`Plane::firewall_health`] probe the ports again.
     pub(super) fn forget_probes(&self) {
         let mut state = self.firewall.lock();
@@ -90,11 +56,11 @@ impl Plane {
 
     /// Blocks for 200 ms when it finds a port closed.
     pub fn firewall_health(&self) -> FirewallHealth {
-        let edge = self.desired.lock().node.masquerade.clone().unwrap_or_default();
+        let edge = self.core.read().node.masquerade.clone().unwrap_or_default();
         let encrypted = edge.ipsec.into_iter().filter(|(_, is_encrypted)| *is_encrypted);
         let subnets = encrypted.filter_map(|((to, length), _)| IpNetwork::new(to, length).ok());
         let behind_ipsec = subnets.take(NodeHealth::MAX_ENTRIES).collect();
-        let egress_error = self.firewall.lock().egress.error.clone();
+        let egress_error = self.core.read().rule_error(RuleSet::Egress);
         let kill_switch_bypassed = self.bypasses_kill_switch();
         FirewallHealth {
             behind_ipsec,
@@ -105,7 +71,7 @@ impl Plane {
     }
 
     fn health_of_ports(&self) -> FirewallHealth {
-        if let Some(error) = self.firewall.lock().error.clone() {
+        if let Some(error) = self.core.read().rule_error(RuleSet::PublishedPorts) {
             return FirewallHealth {
                 bypassed: Some(FirewallBypass::Failed(error)),
                 ..FirewallHealth::default()
@@ -114,7 +80,7 @@ impl Plane {
         if self.edge.firewall != HostFirewall::On {
             return self.edge.firewall.health();
         }
-        let is_direct = self.edge.xdp && !direct(&self.desired.lock().table).ports.is_empty();
+        let is_direct = self.edge.xdp && !direct(&self.core.read().table).ports.is_empty();
         let closed = self.closed_ports();
         let program = if closed.is_empty() { FirewallProgram::Other } else { program() };
         let bypassed = is_direct.then_some(FirewallBypass::Direct);
@@ -123,9 +89,9 @@ impl Plane {
 
     fn closed_ports(&self) -> Vec<PortRange> {
         let (node, address, published) = {
-            let desired = self.desired.lock();
+            let desired = self.core.read();
             // Before the first table the programs may be missing, and no probe would come back.
-            let is_ready = *self.completed.borrow() > 0 && !desired.has_lost_address();
+            let is_ready = desired.completed > 0 && !desired.has_lost_address();
             let Some(address) = desired.uplink_address.filter(|_| is_ready) else {
                 return Vec::new();
             };

@@ -1,7 +1,14 @@
-//! When the host's network is read again.
+//! Passes on the notices of changes to the host: the kernel's, and the times of Shoal's directories.
 use super::Plane;
-use shoal_links::Events;
-use std::{future::pending, time::Duration};
+use crate::state::Depth;
+use shoal_links::{Events, LinkDamage};
+use std::{
+    collections::BTreeSet,
+    fs,
+    future::pending,
+    path::PathBuf,
+    time::{Duration, SystemTime},
+};
 use tokio::time::{Instant, sleep_until};
 
 /// Shortest pause between two readings, so that the steps of one change are read together.
@@ -9,37 +16,47 @@ const MIN_PAUSE: Duration = Duration::from_millis(20);
 /// The pause is this many times as long as the last reading, which is long on a router with large
 /// tables.
 const PAUSE_FACTOR: u32 = 4;
-/// While nothing changes, only one in this many checks reads the whole host: once a minute.
-const FULL_CHECK_EVERY: u32 = 12;
 
 /// What has changed on the host.
-#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
     Network,
     Firewall,
+    /// The indexes of damaged links. `None`: any link may be.
+    Links(Option<BTreeSet<u32>>),
 }
 
-/// The kernel's notices about the host. Without them it is read only every few seconds.
+/// Without the kernel's notices the host is read every second.
 pub(super) struct HostEvents {
     network: Option<Events>,
+    damage: Option<LinkDamage>,
     firewall: Option<Events>,
     ipsec: Option<Events>,
     next: Instant,
-    schedule: Schedule,
+    directories: Vec<Directory>,
+}
+
+/// A directory whose time changes when a file is removed.
+struct Directory {
+    path: PathBuf,
+    modified: Option<SystemTime>,
 }
 
 impl HostEvents {
-    pub(super) fn subscribe() -> HostEvents {
-        let network = Events::of_network().inspect_err(
-            |error| tracing::warn!(%error, "changes to the host's network will be detected with a delay"),
-        );
-        // A kernel may have neither netfilter nor IPsec.
+    pub(super) fn subscribe(directories: impl IntoIterator<Item = PathBuf>) -> HostEvents {
+        let warn = |error: &shoal_links::LinksError| {
+            tracing::warn!(%error, "changes to the host's network will be detected with a delay");
+        };
         HostEvents {
-            network: network.ok(),
+            network: Events::of_network().inspect_err(warn).ok(),
+            damage: LinkDamage::subscribe().inspect_err(warn).ok(),
+            // A kernel may have neither netfilter nor IPsec.
             firewall: Events::of_firewall().ok(),
             ipsec: Events::of_ipsec().ok(),
             next: Instant::now(),
-            schedule: Schedule::default(),
+            directories: directories
+                .into_iter()
+                .map(|path| Directory { path, modified: None })
+                .collect(),
         }
     }
 
@@ -49,75 +66,49 @@ impl HostEvents {
             Some(events) => events.changed().await,
             None => pending().await,
         };
-        sleep_until(self.next).await;
+        let damaged = async {
+            match &self.damage {
+                Some(damage) => damage.next().await,
+                None => pending().await,
+            }
+        };
+        if self.next > Instant::now() {
+            sleep_until(self.next).await;
+        }
         tokio::select! {
             () = changed(&self.network) => Change::Network,
             () = changed(&self.ipsec) => Change::Network,
             () = changed(&self.firewall) => Change::Firewall,
+            links = damaged => Change::Links(links),
         }
     }
 
-    /// Reads the host, and requests an update of the data plane if it differs.
-    pub(super) async fn follow(&mut self, plane: &Plane, change: Change) {
-        self.expect_changes();
-        self.read(plane).await;
-        if change == Change::Firewall {
-            plane.forget_probes();
-        }
+    /// Holds back further notices after a round that they have caused.
+    pub(super) fn pause_after(&mut self, round: Duration) {
+        self.next = Instant::now() + MIN_PAUSE.max(round * PAUSE_FACTOR);
     }
 
-    /// Makes the next check read the whole host, since a change can have effects without a notice.
-    pub(super) fn expect_changes(&mut self) {
-        self.schedule.handle_change();
-    }
-
-    /// Finds changes of which the kernel gives no notice. Call it every few seconds.
-    pub(super) async fn check(&mut self, plane: &Plane) {
-        if self.schedule.poll_full_check() || self.network.is_none() || !plane.check_host_settings()
-        {
-            self.read(plane).await;
+    /// Finds changes of which the kernel gives no notice. Call it every second.
+    pub(super) fn poll_unnoticed(&mut self) -> Option<Depth> {
+        let mut has_changed = false;
+        for Directory { path, modified } in &mut self.directories {
+            let present = fs::metadata(path).and_then(|directory| directory.modified()).ok();
+            has_changed |= std::mem::replace(modified, present) != present;
         }
-    }
-
-    async fn read(&mut self, plane: &Plane) {
-        let start = Instant::now();
-        if let Err(error) = plane.follow_host().await {
-            tracing::warn!("the host's routes cannot be read: {error:#}");
-            self.expect_changes();
+        if self.network.is_none() {
+            Some(Depth::Host)
+        } else {
+            has_changed.then_some(Depth::Inventory)
         }
-        self.next = Instant::now() + MIN_PAUSE.max(start.elapsed() * PAUSE_FACTOR);
     }
 }
 
-/// Decides which periodic checks read all links, addresses, routes and firewall rules.
-#[derive(Default)]
-struct Schedule {
-    checks: u32,
-}
-
-impl Schedule {
-    fn handle_change(&mut self) {
-        self.checks = 0;
-    }
-
-    fn poll_full_check(&mut self) -> bool {
-        let is_due = self.checks == 0;
-        self.checks = (self.checks + 1) % FULL_CHECK_EVERY;
-        is_due
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_quiet_host_is_read_rarely_and_once_more_after_a_change() {
-        let mut schedule = Schedule::default();
-        let full: Vec<u32> = (0..30).filter(|_| schedule.poll_full_check()).collect();
-        assert_eq!(full, [0, 12, 24]);
-        schedule.handle_change();
-        assert!(schedule.poll_full_check());
-        assert!(!schedule.poll_full_check());
+impl Plane {
+    pub(super) fn take_notice(&self, change: &Change) {
+        self.core.change(|state| match change {
+            Change::Network | Change::Firewall => state.handle_notice(Depth::Host),
+            Change::Links(Some(damaged)) => state.handle_damaged_links(damaged),
+            Change::Links(None) => state.handle_notice(Depth::Inventory),
+        });
     }
 }

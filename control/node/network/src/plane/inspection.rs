@@ -35,13 +35,13 @@ impl Plane {
             // The names are read again when listening starts, and after each change of the table.
             let mut first = true;
             let names = || {
-                let requested = *self.requested.borrow();
+                let requested = self.core.read().version;
                 if !std::mem::take(&mut first) && requested == seen {
                     return None;
                 }
                 seen = requested;
                 let outside = self.outside_names();
-                let desired = self.desired.lock();
+                let desired = self.core.read();
                 let table = desired.named_table();
                 Some((Names::new(&table, &desired.node, &desired.local, &hostname), outside))
             };
@@ -60,7 +60,7 @@ impl Plane {
         if ejections.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         if desired.generation == 0 {
             bail!("no manager has sent the node's table yet");
         }
@@ -95,7 +95,7 @@ impl Plane {
         if ejections.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let (desired, now) = (self.desired.lock(), now());
+        let (desired, now) = (self.core.read(), now());
         let states = task_states(&desired.table, &desired.node, &desired.local);
         let ports = desired.table.services.iter().flat_map(|service| {
             let backends = states.of(service).with_state(TrafficState::Serving);
@@ -108,7 +108,7 @@ impl Plane {
 
     /// Why the last update failed; empty if it did not.
     pub fn last_error(&self) -> String {
-        self.last_error.lock().clone().unwrap_or_default()
+        self.core.read().last_error.clone().unwrap_or_default()
     }
 
     /// Status of the services that this node balances.
@@ -117,7 +117,7 @@ impl Plane {
             .with_lb(|lb| Ok((lb.counters()?, lb.shares()?, lb.flows()?)))
             .context("load balancer")?;
         let time = Timestamp::from(SystemTime::now());
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let input = StatusInput {
             table: &desired.table,
             node: &desired.node,
@@ -133,7 +133,7 @@ impl Plane {
 
     /// How many tasks of each service are in each state, by these readings.
     pub fn backend_counts(&self, counters: &Counters, flows: &FlowUsage) -> BackendCounts {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         backend_counts(&StatusInput {
             table: &desired.table,
             node: &desired.node,
@@ -149,7 +149,7 @@ impl Plane {
     /// The connections that this node's containers have open. Blocks while it enters each one's
     /// namespace. A container that ends meanwhile is left out.
     pub fn connections(&self, hostname: &str) -> Vec<OpenConnections> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let names = Names::new(&desired.named_table(), &desired.node, &desired.local, hostname);
         let paths = BTreeSet::from_iter(desired.local.values().map(|one| one.netns.clone()));
         drop(desired);
@@ -168,7 +168,7 @@ impl Plane {
             .with_lb(|lb| Ok((lb.read()?, lb.memory()?, lb.requests().ports()?)))
             .and_then(|maps| Ok((maps, self.answers()?)))
             .map_err(|error| ControlError::new(ErrorKind::Unknown, format!("{error:#}")))?;
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let table = desired.named_table();
         let input = TraceInput {
             table: &table,

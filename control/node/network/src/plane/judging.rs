@@ -57,7 +57,7 @@ impl Plane {
         now: Duration,
     ) -> anyhow::Result<Verdicts> {
         let responses = self.with_lb(|lb| lb.responses())?;
-        let table = Arc::clone(&self.desired.lock().table);
+        let table = Arc::clone(&self.core.read().table);
         let verdicts = judgement.handle_round(&table, Readings { responses, reports }, now);
         let by_hash = verdicts.iter().map(|(task, verdict)| (shoal_lb::id(task), *verdict));
         self.with_lb(|lb| lb.set_verdicts(&by_hash.collect()))?;

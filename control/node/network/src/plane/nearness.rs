@@ -32,7 +32,7 @@ impl Plane {
     }
 
     async fn keep_nearness_current(&self) {
-        let mut updates = self.completed.subscribe();
+        let mut updates = self.core.completed();
         loop {
             if let Some(input) = self.input_with_near_services() {
                 match self.spilling(&input) {
@@ -68,17 +68,13 @@ impl Plane {
     }
 
     fn input_with_near_services(&self) -> Option<Input> {
-        let input = self.applied_input.lock().clone()?;
+        let input = self.core.read().applied.clone()?;
         let has_any = input.table.services.iter().any(|one| one.options.near_limit.is_some());
         has_any.then_some(input)
     }
 
     fn set_nearness(&self, nearness: Nearness) {
-        if self.desired.lock().node.nearness != nearness {
-            tracing::debug!(?nearness, "the round trips or the spilling services have changed");
-            self.desired.lock().node.nearness = nearness;
-            self.request_update();
-        }
+        self.core.change(|state| state.handle_nearness(nearness));
     }
 
     fn round_trips(&self, input: &Input) -> BTreeMap<String, Duration> {

@@ -16,12 +16,12 @@ use std::collections::BTreeMap;
 impl Plane {
     /// Sets this node's configuration networks.
     pub(crate) fn set_configurations(&self, configurations: &[Configuration]) {
-        self.desired.lock().configurations = configurations.to_vec();
+        self.core.change(|state| state.handle_configurations(configurations));
     }
 
     /// Whether a container has the settings of a configuration network.
     pub(crate) fn uses_configuration(&self, name: &str) -> bool {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let mut children = desired.local.values().flat_map(LocalEndpoint::children);
         children.any(|child| child.network.config_from.as_deref() == Some(name))
     }
@@ -34,7 +34,7 @@ impl Plane {
         &self,
         assigned: &AssignedTask,
     ) -> Result<Vec<NetworkRequest>, NetworkError> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let networks = assigned.networks.iter().filter(|network| network.is_node_local());
         let fixed = FixedAddresses::of(Some(&*assigned.service_labels));
         let requests = networks.map(|network| {
@@ -58,7 +58,7 @@ impl Plane {
 
     /// The addresses that this node has assigned to a task on node-local networks.
     pub fn node_local_addresses(&self, task: &str) -> Vec<NetAddresses> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let children = desired.local.get(task).map(LocalEndpoint::children).unwrap_or_default();
         children.iter().map(|child| child.at.clone()).collect()
     }
@@ -74,7 +74,7 @@ impl Plane {
             let (id, addresses) = (child.network.id.clone(), addresses.collect());
             (child.network.name.clone(), AttachedNetwork { id, addresses, aliases: Vec::new() })
         };
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let children = desired.local.get(task).map(LocalEndpoint::children).unwrap_or_default();
         children.iter().map(shown).collect()
     }

@@ -13,11 +13,7 @@ const RATE_PERIOD: Duration = Duration::from_secs(1);
 impl Plane {
     /// Notes where the session has reached a manager, if that is not its advertised address.
     pub fn set_found_manager(&self, found: Option<crate::FoundManager>) {
-        let before = std::mem::replace(&mut self.desired.lock().node.found_manager, found.clone());
-        if before != found {
-            tracing::debug!(?found, "the overlay's other address for a manager has changed");
-            self.request_table_update();
-        }
+        self.core.change(|state| state.handle_found_manager(found));
     }
 
     /// The overlay as the `shoal net` process sees it. With `probe_paths` the paths are probed and

@@ -123,7 +123,7 @@ impl Plane {
     fn plain_settings(&self, next: &Input) -> Option<Settings> {
         let trust =
             next.table.networks.iter().find_map(|network| network.trust.as_deref())?.clone();
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let known = desired.public_address.or(desired.data_path_addr);
         let address = desired.uplink_address.filter(|used| Some(*used) == known)?;
         let mtu = desired.uplink_mtu.saturating_sub(overhead(address.is_ipv6()));
@@ -200,6 +200,7 @@ impl Plane {
         let index = index.context("plain paths need the module vxlan and a free --trusted-port")?;
         if index != known {
             self.with_lb(|lb| lb.attach_plain(Some(PLAIN_DEVICE)))?;
+            self.core.change(|state| state.handle_plain_device(Some(index)));
             let segments = SegmentSocket::open(index).context("open a socket for test segments")?;
             self.plain.lock().segments = Some(segments);
             *device = Some(index);
@@ -305,6 +306,7 @@ impl Plane {
     }
 
     async fn remove_plain_device(&self) -> Result<()> {
+        self.core.change(|state| state.handle_plain_device(None));
         self.links.remove(PLAIN_DEVICE).await?;
         self.plain.lock().segments = None;
         self.with_lb(|lb| lb.attach_plain(None))
@@ -334,7 +336,7 @@ impl Plane {
     /// The same for `shoal status`. A peer that does not answer at all has a finding of its own.
     pub fn plain_health(&self) -> Option<PlainHealth> {
         let (paths, mut health) = (self.plain_paths(), PlainHealth::default());
-        let unresponsive = self.desired.lock().node.silent.clone();
+        let unresponsive = self.core.read().node.silent.clone();
         let mut remedies = BTreeSet::new();
         for (key, path) in paths {
             if path.is_usable {

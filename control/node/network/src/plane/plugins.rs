@@ -65,7 +65,8 @@ impl Plane {
             return Ok(turn);
         }
         if request.network.plugins.ipam.is_none() {
-            let at = self.desired.lock().assign(id, slice::from_ref(request))?.remove(0);
+            let at =
+                self.core.change(|state| state.assign(id, slice::from_ref(request)))?.remove(0);
             let own = [Some(IpAddr::V4(at.v4)), at.v6.map(IpAddr::V6)];
             for (family, subnet) in request.network.subnets().enumerate() {
                 addresses[family] =
@@ -116,7 +117,7 @@ impl Plane {
         if asked.0.is_empty() {
             return Ok(());
         }
-        let record = self.desired.lock().local.get(id).cloned();
+        let record = self.core.read().local.get(id).cloned();
         let record = record.context("the container was detached meanwhile")?;
         let lent = || record.children().iter().filter_map(|c| Some((c, c.joined.as_ref()?)));
         for (_, joined) in lent().filter(|(child, _)| child.default_routes == [false; 2]) {
@@ -181,7 +182,7 @@ impl Plane {
         self.return_to_plugins(id).await;
         if changed.is_err() && self.netns_of(id).is_some() {
             let kept = self.addresses_of(id);
-            self.desired.lock().release(id, &kept);
+            self.core.change(|state| state.release(id, &kept));
         }
         changed
     }
@@ -189,7 +190,7 @@ impl Plane {
 
 /// The addresses that plugins have put into a request. `taken` are those of the network's other
 /// containers.
-pub(super) fn assigned_by_plugin(
+pub(crate) fn assigned_by_plugin(
     request: &NetworkRequest,
     taken: &std::collections::BTreeSet<IpAddr>,
 ) -> Result<NetAddresses> {

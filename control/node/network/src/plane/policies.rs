@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 impl Plane {
     /// Sets the policies of the tasks' services. Call it before a task is attached.
     pub fn set_task_policies(&self, tasks: &[AssignedTask]) {
-        let mut locked = self.desired.lock();
-        let desired = &mut *locked;
-        let callers_changed = desired.unlisted.follow(tasks, &desired.local);
-        if desired.policies.follow(tasks, &desired.local) || callers_changed {
-            drop(locked);
-            self.request_update();
-        }
+        self.core.change(|state| state.handle_task_policies(tasks));
+    }
+
+    /// Sets the lists for the ports that tasks publish on this node alone. Call it before
+    /// [`Plane::set_table`].
+    pub fn set_task_clients(&self, tasks: &[AssignedTask]) {
+        self.core.change(|state| state.handle_task_clients(tasks));
     }
 
     /// What this node has seen of a service, by its id. Blocks while it reads the maps.
@@ -29,7 +29,7 @@ impl Plane {
         };
         let mut answers = self.answers()?;
         answers.retain(|key, _| key.service == id(service));
-        let table = self.desired.lock().table_with_unlisted();
+        let table = self.core.read().table_with_unlisted();
         let named = table.services.iter().filter(|one| !one.is_container() || is_guest(&one.id));
         let callers = named.map(|one| (id(&one.id), one.name.as_str())).collect();
         Ok(self.open_callers(service, hostname, observation(&seen, &answers, &callers, now())))
@@ -38,7 +38,7 @@ impl Plane {
     /// Adds this node's callers with open connections. The programs see only how a connection begins, and
     /// a database's clients keep theirs for days.
     fn open_callers(&self, service: &str, hostname: &str, mut seen: Observation) -> Observation {
-        let table = self.desired.lock().table.clone();
+        let table = self.core.read().table.clone();
         let watched = table.services.get(service).filter(|own| own.options.watches_callers);
         let Some(watched) = watched else { return seen };
         let resolver = shoal_decisions::traffic::Resolver::new(&table);
@@ -60,7 +60,7 @@ impl Plane {
     }
 
     pub(super) fn outside_names(&self) -> OutsideNames {
-        let services = self.desired.lock().policies.by_name();
+        let services = self.core.read().policies.by_name();
         OutsideNames::new(services, &self.lb_config.bpf_root)
     }
 

@@ -1,9 +1,9 @@
 //! Reserves the ports of a new container, and says who has one that is taken.
-use super::{DesiredState, Plane};
+use super::Plane;
 use crate::PortBinding;
-use crate::ports::{InUse, OwnPorts, UDP, check_addresses};
+use crate::ports::{InUse, OwnPorts, check_addresses};
 use anyhow::Result;
-use shoal_model::{KeptPort, NodeHealth, PortKey, TableService, is_proxy};
+use shoal_model::{KeptPort, NodeHealth, PortKey, TableService};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Plane {
@@ -22,7 +22,7 @@ impl Plane {
             check_addresses(ports)?;
         }
         let (own, of_mesh) = {
-            let desired = self.desired.lock();
+            let desired = self.core.read();
             let of_mesh = desired.table.services.iter().flat_map(TableService::all_ports);
             let of_mesh: BTreeSet<PortKey> = of_mesh.map(|p| (p.protocol, p.published)).collect();
             (desired.node.own_ports.clone(), of_mesh)
@@ -49,7 +49,7 @@ impl Plane {
         };
         taken.map_err(|mut error| {
             if let Some(in_use) = error.downcast_mut::<InUse>() {
-                in_use.holder = self.desired.lock().port_holder(in_use.key);
+                in_use.holder = self.core.read().port_holder(in_use.key);
             }
             error
         })
@@ -57,22 +57,22 @@ impl Plane {
 
     /// The ports of a task on this node alone, each with its address.
     pub fn bindings_of(&self, task: &str) -> Vec<PortBinding> {
-        self.desired.lock().local.get(task).map(|local| local.ports.clone()).unwrap_or_default()
+        self.core.read().local.get(task).map(|local| local.ports.clone()).unwrap_or_default()
     }
 
     /// The ports at which this node listens for other nodes.
     pub(crate) fn own_ports(&self) -> Vec<PortKey> {
-        self.desired.lock().node.own_ports.clone()
+        self.core.read().node.own_ports.clone()
     }
 
     /// The container that has published a port on this node, as `container web`.
     pub(crate) fn container_with_port(&self, key: PortKey) -> Option<String> {
-        self.desired.lock().container_with_port(key, false)
+        self.core.read().container_with_port(key, false)
     }
 
     /// One port for each pair of a service and a single container that have the same.
     pub fn kept_ports(&self) -> Vec<KeptPort> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let mut holders = BTreeMap::new();
         for endpoint in desired.local.values().filter(|endpoint| endpoint.serving) {
             let Some(container) = &endpoint.container else { continue };
@@ -95,33 +95,5 @@ impl Plane {
                 port,
             })
             .collect()
-    }
-}
-
-impl DesiredState {
-    /// `None`: a process of the host.
-    fn port_holder(&self, key: PortKey) -> Option<String> {
-        if self.node.own_ports.contains(&key) {
-            let what = if key.0 == UDP { "data path" } else { "control" };
-            return Some(format!("the cluster, as its {what} port"));
-        }
-        let mut services = self.table.services.iter();
-        let service = services.find(|s| s.all_ports().any(|p| (p.protocol, p.published) == key));
-        let service = service.map(|service| format!("service {}", service.name));
-        service.or_else(|| self.container_with_port(key, true))
-    }
-
-    fn container_with_port(&self, key: PortKey, also_on_loopback: bool) -> Option<String> {
-        let is_meant = |port: &PortBinding| {
-            (port.protocol, port.published) == key
-                && (also_on_loopback || port.host_ip.is_none_or(|address| !address.is_loopback()))
-        };
-        let mut serving = self.local.iter().filter(|(_, endpoint)| endpoint.serving);
-        let (id, endpoint) = serving.find(|(_, endpoint)| endpoint.ports.iter().any(is_meant))?;
-        Some(match &endpoint.container {
-            Some(container) => format!("container {}", container.name),
-            None if is_proxy(id) => "the HTTP proxy".to_owned(),
-            None => format!("task {id}"),
-        })
     }
 }

@@ -1,6 +1,9 @@
 //! This node's HTTP proxy. It runs while the node's table has an address for it, in a network namespace like
 //! a container's. Its entry points are published there as host ports once it listens.
-use super::{Plane, veths::NewEndpoint};
+use super::{
+    Plane,
+    veths::{NewEndpoint, Wish},
+};
 use crate::{
     PortBinding,
     incremental::Part,
@@ -68,8 +71,6 @@ pub(crate) struct ProxyState {
     traffic: Reports,
     /// Whether the proxies are to make spans.
     wants_spans: AtomicBool,
-    /// Network namespaces that have got a route to the proxies, by their cookies.
-    with_route: Mutex<BTreeSet<u64>>,
 }
 
 impl ProxyState {
@@ -158,12 +159,12 @@ impl Plane {
 
     /// Whether any node runs the proxy for routes.
     pub fn has_proxies(&self) -> bool {
-        !self.desired.lock().node.proxies.addresses.is_empty()
+        !self.core.read().node.proxies.addresses.is_empty()
     }
 
     /// Addresses of the proxies that may have connections to this node's tasks.
     pub fn proxy_addresses(&self) -> Vec<IpAddr> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let all = desired.table.services.iter().filter(|service| service.is_proxy());
         let serving = all.flat_map(|proxy| &proxy.tasks).flat_map(|task| &task.networks);
         serving.map(|at| at.v4.into()).filter(|at| !desired.lost_addresses.contains(at)).collect()
@@ -204,7 +205,7 @@ impl Plane {
     }
 
     async fn tell_tasks(&self, proxy: &Proxy, entries: &Entries) {
-        let Some(input) = self.applied_input.lock().clone() else { return };
+        let Some(input) = self.core.read().applied.clone() else { return };
         let none = RouteTable::default();
         let routes = routes(entries).map_or(&none, |(_, routes)| routes);
         let mut all = backends(&routes.networks, &input.balanced(), &input.node, &input.local);
@@ -231,15 +232,15 @@ impl Plane {
     }
 
     /// Tasks on internal networks have no default route, by which others answer the proxies.
-    pub(super) async fn route_to_proxies(&self) {
+    /// `done` has the indexes of the veths that have got a route.
+    pub(super) async fn route_to_proxies(&self, done: &mut BTreeSet<u32>) {
         let lacking: Vec<(LocalEndpoint, Attachment, IpNetwork)> = {
-            let desired = self.desired.lock();
+            let desired = self.core.read();
             let Some(ingress) = desired.table.networks.iter().find(|n| n.ingress) else { return };
-            let mut done = self.proxy.with_route.lock();
-            done.retain(|cookie| desired.local.values().any(|e| e.netns_cookie == *cookie));
+            done.retain(|ifindex| desired.local.values().any(|e| e.ifindex == *ifindex));
             let closed = desired.local.values().filter(|endpoint| {
                 endpoint.outside.iter().all(IpAddr::is_ipv6)
-                    && !done.contains(&endpoint.netns_cookie)
+                    && !done.contains(&endpoint.ifindex)
                     && endpoint.networks.iter().all(|at| at.network_id != ingress.id)
             });
             let routes = closed.filter_map(|endpoint| {
@@ -257,7 +258,7 @@ impl Plane {
                     .await
             };
             match added.await {
-                Ok(()) => drop(self.proxy.with_route.lock().insert(endpoint.netns_cookie)),
+                Ok(()) => drop(done.insert(endpoint.ifindex)),
                 Err(error) => tracing::warn!(%error, "a task cannot respond to the HTTP proxy"),
             }
         }
@@ -314,11 +315,11 @@ impl Plane {
     }
 
     fn proxy_id(&self) -> String {
-        proxy_id(&self.desired.lock().node.node_id)
+        proxy_id(&self.core.read().node.node_id)
     }
 
     fn proxy_address(&self) -> Option<(TableNetwork, NetAddresses)> {
-        let (id, table) = (self.proxy_id(), Arc::clone(&self.desired.lock().table));
+        let (id, table) = (self.proxy_id(), Arc::clone(&self.core.read().table));
         let proxy = table.services.get(&id)?;
         let at = proxy.tasks.first()?.networks.first()?;
         let ingress = table.networks.get(&at.network_id)?;
@@ -336,16 +337,14 @@ impl Plane {
         reserved: &mut Vec<PortBinding>,
     ) -> Result<()> {
         let id = self.proxy_id();
-        if self.addresses_of(&id) != std::slice::from_ref(at) {
+        let is_cut_off = self.core.read().why_cut_off(&id).is_some();
+        if is_cut_off || self.addresses_of(&id) != std::slice::from_ref(at) {
             process.shutdown().await;
             reserved.clear();
             self.remove_proxy().await;
-            self.remove_former(&id).await;
-            let created = self.create_endpoint(&id, endpoint(ingress, at), self.mtu().await).await;
-            if created.is_err() {
-                self.detach(&id).await;
-            }
-            created?;
+            let mtu = self.mtu().await;
+            let wish = Wish { networks: Vec::new(), mac: None, kept_netns: None, mtu };
+            self.attach_container(&id, wish, |_| Ok(endpoint(ingress, at))).await?;
         }
         if process.is_empty() {
             let launch = self.reporting_launch().context("this data plane is not a cluster's")?;
@@ -408,7 +407,7 @@ impl Plane {
                 );
             }
         }
-        let present = self.desired.lock().local.get(id).cloned().context("it was removed")?;
+        let present = self.core.read().local.get(id).cloned().context("it was removed")?;
         if present.ports != ports {
             self.replace(id, LocalEndpoint { ports, ..present })?;
             self.wait_until_applied().await?;
@@ -418,7 +417,7 @@ impl Plane {
 
     /// Whether a task of this service has the port.
     fn is_of(&self, service: Option<&str>, used: &InUse) -> bool {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let has_it = |task: &str| {
             let ports = desired.local.get(task).into_iter().flat_map(|endpoint| &endpoint.ports);
             ports.map(|port| (port.protocol, port.published)).any(|key| key == used.key)
@@ -440,7 +439,7 @@ impl Plane {
     pub(super) async fn remove_proxy(&self) {
         let handle = self.proxy.handle.lock().take();
         // A node that leaves while it is locked does not know its own id.
-        let id = self.desired.lock().local.keys().find(|id| shoal_model::is_proxy(id)).cloned();
+        let id = self.core.read().local.keys().find(|id| shoal_model::is_proxy(id)).cloned();
         let Some(id) = id else { return };
         if let Some(proxy) = handle.or_else(|| self.proxy.launch.get().cloned().map(Proxy::new)) {
             proxy.stop().await;

@@ -20,7 +20,7 @@ use std::{
 impl Plane {
     /// `watched` has ids of services. Blocks while it enters each container's namespace.
     pub fn connection_records(&self, watched: &[&str]) -> Result<NodeRecords> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let table = desired.named_table();
         let local = desired.local.clone();
         drop(desired);

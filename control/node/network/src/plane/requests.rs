@@ -3,6 +3,7 @@ use super::Plane;
 use crate::{
     incremental::Part,
     input::Input,
+    state::NodeState,
     tables::{Endpoints, Requests, callers, requests},
 };
 use anyhow::{Context as _, Result};
@@ -101,7 +102,7 @@ impl Plane {
 
     /// The ports that a service publishes on all nodes.
     pub fn published_by(&self, service: &str) -> Vec<shoal_model::PublishedPort> {
-        let table = Arc::clone(&self.desired.lock().table);
+        let table = Arc::clone(&self.core.read().table);
         let own = table.services.iter().find(|own| own.id == service);
         own.map(|own| own.ports.clone()).unwrap_or_default()
     }
@@ -109,7 +110,7 @@ impl Plane {
     async fn try_to_balance_requests(&self, part: Option<&Part>) -> Result<()> {
         let Some(launch) = self.mesh_launch() else { return Ok(()) };
         let mut running = self.requests.running.lock().await;
-        let Some(input) = self.applied_input.lock().clone() else { return Ok(()) };
+        let Some(input) = self.core.read().applied.clone() else { return Ok(()) };
         let Input { node, local, .. } = &input;
         match (part.filter(|_| self.requests_error().is_none()), &mut *running) {
             (Some(part), None) if part.before.local == *local => return Ok(()),
@@ -189,13 +190,14 @@ impl Plane {
     }
 
     fn start_requests(&self, launch: Launch) -> Running {
-        let (proxy, requested) = (Proxy::new(launch), self.requested.clone());
+        let proxy = Proxy::new(launch);
+        let core = Arc::clone(&self.core);
         let (mut status, mut tasks) = (proxy.status(), JoinSet::new());
         tasks.spawn(boxed(Arc::clone(&proxy).run()));
         // Another process needs new listeners.
         tasks.spawn(boxed(async move {
             while status.changed().await.is_ok() {
-                requested.send_modify(|n| *n += 1);
+                core.change(NodeState::request_update);
             }
         }));
         *self.requests.tasks.lock() = tasks;

@@ -18,7 +18,7 @@ pub(super) struct Given(Mutex<Option<Addresses>>);
 impl Plane {
     /// The node's id, and whether any node runs the proxy. `None` without a cluster.
     pub(crate) fn proxy_outlook(&self) -> Option<(String, bool)> {
-        let node = &self.desired.lock().node;
+        let node = &self.core.read().node;
         (!node.node_id.is_empty())
             .then(|| (node.node_id.clone(), !node.proxies.addresses.is_empty()))
     }
@@ -26,7 +26,7 @@ impl Plane {
     /// Gives the containers the addresses that the table has for them, and takes others away.
     pub(super) async fn address_routed_containers(&self) {
         let (wanted, subnet) = {
-            let desired = self.desired.lock();
+            let desired = self.core.read();
             let Some(ingress) = desired.table.networks.iter().find(|n| n.ingress) else { return };
             let all = desired.node.proxies.local_containers(&desired.local);
             let all = all.map(|(id, at, endpoint)| (id.clone(), (at.v4, endpoint.clone())));
@@ -59,7 +59,7 @@ impl Plane {
 
     /// Takes away what an earlier daemon has given, and the cluster has withdrawn since.
     async fn take_former_addresses(&self, wanted: &Addresses, ingress: Ipv4Network) {
-        let mut single = self.desired.lock().local.clone();
+        let mut single = self.core.read().local.clone();
         single.retain(|_, endpoint| endpoint.container.is_some());
         for (id, endpoint) in &single {
             let Ok(netns) = NetNs::open(&endpoint.netns) else { continue };

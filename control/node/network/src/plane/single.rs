@@ -1,107 +1,32 @@
 //! Single containers: attaching them to networks, and changing those.
 use super::{
-    DesiredState, Plane,
+    Plane,
     children::usable,
-    plugins::{Asked, assigned_by_plugin},
-    veths::{NewEndpoint, announce_addresses, outside},
+    plugins::Asked,
+    veths::{NewEndpoint, Wish, announce_addresses, outside},
 };
-use crate::tables::{
-    LocalEndpoint, SingleContainer, assign, closed_networks, describe, gateways, is_bridge,
-    is_used, link_local_endpoints, network_key, usable_mtu,
-};
+use crate::tables::{LocalEndpoint, SingleContainer, describe, is_used, usable_mtu};
 use crate::{Endpoint, EndpointRequest, NetworkDefinition, NetworkDriver, NetworkRequest};
 use anyhow::{Context, Error, Result, bail};
 use shoal_common::short_id;
 use shoal_dns::NAME_SERVER;
 use shoal_links::{Attachment, NetNs, VethSpec};
-use shoal_model::{AttachmentRequest, ContainerAttachment, NetAddresses};
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
+use shoal_model::{AttachmentRequest, ContainerAttachment};
+use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 /// How long the managers may take to send a table after they have assigned addresses.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl DesiredState {
-    /// Addresses on a network that this node has assigned.
-    pub(super) fn taken(&self, network: &str) -> BTreeSet<IpAddr> {
-        ips(self.assigned.values().flatten().filter(|at| at.network_id == network))
-    }
-
-    /// Assigns the addresses of a single container, one entry for each network. Those on networks
-    /// of the cluster are in the requests. It keeps those that it has. Addresses that it does not
-    /// need any more stay assigned until [`Self::release`].
-    pub(super) fn assign(
-        &mut self,
-        id: &str,
-        requests: &[NetworkRequest],
-    ) -> Result<Vec<NetAddresses>> {
-        let mut all = self.assigned.get(id).cloned().unwrap_or_default();
-        let mut addresses = Vec::with_capacity(requests.len());
-        for request in requests {
-            let key = network_key(&request.network);
-            let present = all.iter().find(|at| {
-                at.network_id == key
-                    && request.v4.is_none_or(|v4| v4 == at.v4)
-                    && (request.v6.is_none() || request.v6 == at.v6)
-            });
-            let at = match present {
-                Some(at) => NetAddresses { aliases: request.aliases.clone(), ..at.clone() },
-                None if request.network.driver == NetworkDriver::Overlay => NetAddresses {
-                    network_id: key.to_owned(),
-                    v4: request.v4.context("the managers have assigned no address")?,
-                    v6: request.v6,
-                    aliases: request.aliases.clone(),
-                },
-                None if request.network.plugins.ipam.is_some() => {
-                    assigned_by_plugin(request, &self.taken(key))?
-                }
-                // Networks with the same configuration network have the same subnet.
-                None if request.network.driver.has_own_interface() => {
-                    let taken = ips(self.assigned.values().flatten().chain(&all));
-                    assign(request, &taken).map_err(Error::msg)?
-                }
-                None => assign(request, &self.taken(key)).map_err(Error::msg)?,
-            };
-            all.push(at.clone());
-            addresses.push(at);
-        }
-        self.assigned.insert(id.to_owned(), all);
-        Ok(addresses)
-    }
-
-    /// Frees the addresses of a single container except for these.
-    pub(super) fn release(&mut self, id: &str, kept: &[NetAddresses]) {
-        self.assigned.insert(id.to_owned(), kept.to_vec());
-    }
-}
-
 impl Plane {
-    /// Sets the definitions of this node's own networks. They are needed here for the host's
-    /// addresses, and that of the node's bridge for tasks. Single containers bring theirs with
-    /// them.
+    /// Sets the definitions of this node's own networks.
     pub(crate) fn set_networks(&self, networks: &[NetworkDefinition]) {
-        let gateways = gateways(networks);
-        let mut desired = self.desired.lock();
-        let bridge = networks.iter().find(|network| is_bridge(network));
-        if let Some(bridge) = bridge {
-            desired.bridge = bridge.subnet;
-        }
-        let closed = closed_networks(networks);
-        if desired.gateways != gateways
-            || desired.node.closed != closed
-            || desired.node.bridge.as_ref() != bridge
-        {
-            desired.node.closed = closed;
-            desired.gateways = gateways;
-            desired.node.bridge = bridge.cloned();
-            drop(desired);
-            self.request_update();
-        }
+        self.core.change(|state| state.handle_networks(networks));
     }
 
     /// Refuses a new network of this node if the cluster uses its addresses.
     pub(crate) fn check_network(&self, network: &NetworkDefinition) -> Result<()> {
-        let table = Arc::clone(&self.desired.lock().table);
+        let table = Arc::clone(&self.core.read().table);
         if is_used(&table, network) {
             bail!("invalid pool request: Pool overlaps with other one on this address space");
         }
@@ -113,17 +38,11 @@ impl Plane {
     pub(crate) async fn attach_single(&self, mut request: EndpointRequest) -> Result<Endpoint> {
         let mtu = self.ready_mtu().await?;
         let id = request.container.clone();
-        self.remove_former(&id).await;
-        let created = async {
-            let (mac, kept) = (request.mac, request.netns.as_deref());
-            let asked = self.ask_plugins(&id, &mut request.networks, mac, kept).await?;
-            self.create_endpoint(&id, self.endpoint_of_single(request)?, mtu).await?;
-            self.tell_plugins(&id, &asked).await
-        };
-        if let Err(error) = created.await {
-            self.detach(&id).await;
-            return Err(error);
-        }
+        let networks = std::mem::take(&mut request.networks);
+        let kept = request.netns.clone();
+        let wish = Wish { networks, mac: request.mac, kept_netns: kept.as_deref(), mtu };
+        let describe = |networks| self.endpoint_of_single(EndpointRequest { networks, ..request });
+        self.attach_container(&id, wish, describe).await?;
         self.endpoint(&id).context("the container was detached meanwhile")
     }
 
@@ -134,9 +53,10 @@ impl Plane {
         new.check_ifnames(&networks).map_err(Error::msg)?;
         // As in Docker: such a container is reached at its own addresses.
         let ports = if new.has_spare_veth { Vec::new() } else { ports };
-        let mut desired = self.desired.lock();
-        desired.check_link_local(&container, &networks)?;
-        let addresses = desired.assign(&container, &networks)?;
+        let addresses = self.core.change(|state| {
+            state.check_link_local(&container, &networks)?;
+            state.assign(&container, &networks)
+        })?;
         let (single, addresses) = new.with_networks(&container, networks, addresses);
         // As in Docker, the driver of the network that leads out publishes the ports.
         let by_plugin = single.children.iter().any(|c| c.joined.is_some() && c.default_routes[0]);
@@ -163,8 +83,7 @@ impl Plane {
         requests: Vec<NetworkRequest>,
         asked: &Asked,
     ) -> Result<Endpoint> {
-        let (before, addresses) = {
-            let mut desired = self.desired.lock();
+        let (before, addresses) = self.core.change(|desired| {
             let endpoint =
                 desired.local.get(id).cloned().context("the container has no network")?;
             let Some(container) = endpoint.container.clone() else {
@@ -172,8 +91,8 @@ impl Plane {
             };
             container.check_ifnames(&requests).map_err(Error::msg)?;
             desired.check_link_local(id, &requests)?;
-            ((endpoint, container), desired.assign(id, &requests)?)
-        };
+            Ok(((endpoint, container), desired.assign(id, &requests)?))
+        })?;
         let (endpoint, container) = before;
         let (after, of_veth) = container.with_networks(id, requests, addresses.clone());
         let old = usable(container.veth_attachments(&endpoint.networks));
@@ -182,6 +101,7 @@ impl Plane {
             outside: outside(&new),
             max_mtu: usable_mtu(max_mtu(&after.networks), &new),
             networks: of_veth,
+            attachments: Some(new.clone()),
             container: Some(SingleContainer { name: name.to_owned(), ..after }),
             ..endpoint.clone()
         };
@@ -199,11 +119,10 @@ impl Plane {
             let _ = self.change_addresses(&endpoint, &new, &old).await;
             let kept = endpoint.all_addresses();
             let _ = self.replace(id, endpoint);
-            self.desired.lock().release(id, &kept);
-            self.request_update();
+            self.core.change(|state| state.release(id, &kept));
             return Err(error);
         }
-        self.desired.lock().release(id, &addresses);
+        self.core.change(|state| state.release(id, &addresses));
         announce_addresses(&attempted, &new).await;
         self.endpoint(id).context("the container was detached meanwhile")
     }
@@ -227,17 +146,21 @@ impl Plane {
     }
 
     /// Replaces the record of a container that is still attached.
-    pub(super) fn replace(&self, id: &str, endpoint: LocalEndpoint) -> Result<()> {
-        let mut desired = self.desired.lock();
-        let present = desired.local.get_mut(id).context("the container was detached meanwhile")?;
-        self.record(id, &endpoint)?;
-        *present = endpoint;
-        Ok(())
+    pub(super) fn replace(&self, id: &str, mut endpoint: LocalEndpoint) -> Result<()> {
+        self.core.change(|state| {
+            let present = state.local.get(id).context("the container was detached meanwhile")?;
+            // A repair may have replaced the veth pair since the caller read the record.
+            endpoint.ifindex = present.ifindex;
+            endpoint.mtu = present.mtu;
+            self.record(id, &endpoint)?;
+            state.handle_attached(id, endpoint);
+            Ok(())
+        })
     }
 
     /// A single container, with its present networks and addresses of the cluster as its requests.
     pub(crate) fn attachment(&self, id: &str) -> Option<ContainerAttachment> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let endpoint = desired.local.get(id)?;
         let SingleContainer { name, networks, .. } = endpoint.container.as_ref()?;
         let all = networks.iter().zip(&endpoint.networks);
@@ -259,7 +182,7 @@ impl Plane {
 
     /// Waits until the manager's table has the networks of the cluster among these.
     pub(crate) async fn wait_for_networks(&self, requests: &[NetworkRequest]) -> Result<()> {
-        let mut requested = self.requested.subscribe();
+        let mut requested = self.core.requested();
         let received = async {
             while !self.has_networks(requests) {
                 // Cannot fail: `self` holds the sender.
@@ -271,7 +194,7 @@ impl Plane {
     }
 
     fn has_networks(&self, requests: &[NetworkRequest]) -> bool {
-        let table = Arc::clone(&self.desired.lock().table);
+        let table = Arc::clone(&self.core.read().table);
         let known = |id: &str| table.networks.iter().any(|network| network.id == id);
         let mut of_cluster = requests.iter().filter(|r| r.network.driver == NetworkDriver::Overlay);
         of_cluster.all(|request| known(&request.network.id))
@@ -279,7 +202,7 @@ impl Plane {
 
     /// Single containers that are in the manager's table as this node's, but are not attached.
     pub(crate) fn detached_containers(&self) -> Vec<String> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let containers = desired
             .table
             .services
@@ -293,47 +216,29 @@ impl Plane {
 
     /// Ids of the attached single containers.
     pub(crate) fn attached_containers(&self) -> Vec<String> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let single = desired.local.iter().filter(|(_, endpoint)| endpoint.container.is_some());
         single.map(|(id, _)| id.clone()).collect()
     }
 
     /// The networks of a single container, or the node-local ones of a task.
     pub(crate) fn networks_of(&self, id: &str) -> Vec<NetworkDefinition> {
-        self.desired.lock().local.get(id).map(LocalEndpoint::definitions).unwrap_or_default()
+        self.core.read().local.get(id).map(LocalEndpoint::definitions).unwrap_or_default()
     }
 
     /// The attachment of a single container.
     pub(crate) fn endpoint(&self, id: &str) -> Option<Endpoint> {
-        describe(self.desired.lock().local.get(id)?)
+        describe(self.core.read().local.get(id)?)
     }
 
     /// MTU of the overlay device, as soon as the data plane works. Fails with the reason if it does
     /// not.
     async fn ready_mtu(&self) -> Result<u32> {
-        if *self.completed.borrow() == 0 {
+        if self.core.read().completed == 0 {
             self.wait_until_applied().await?;
         }
-        Ok(self.desired.lock().node.overlay_mtu)
+        Ok(self.core.read().node.overlay_mtu)
     }
-}
-
-impl DesiredState {
-    /// Refuses a link-local address that another container of this node has.
-    fn check_link_local(&self, id: &str, requests: &[NetworkRequest]) -> Result<()> {
-        let mut taken = link_local_endpoints(&self.local);
-        taken.retain(|entry| entry.task.as_deref() != Some(id));
-        for address in requests.iter().flat_map(|request| &request.link_local) {
-            if taken.iter().any(|entry| entry.address == IpAddr::V4(*address)) {
-                bail!("Address already in use: {address}");
-            }
-        }
-        Ok(())
-    }
-}
-
-fn ips<'a>(all: impl Iterator<Item = &'a NetAddresses>) -> BTreeSet<IpAddr> {
-    all.flat_map(|at| [Some(IpAddr::V4(at.v4)), at.v6.map(IpAddr::V6)]).flatten().collect()
 }
 
 /// Smallest MTU that one of the networks sets.

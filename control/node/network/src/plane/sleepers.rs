@@ -55,9 +55,9 @@ impl SleeperWatch {
     /// When the load balancer is gone.
     #[boxed]
     pub async fn used(&mut self) -> Result<BTreeSet<String>> {
-        let mut updates = self.plane.completed.subscribe();
+        let mut updates = self.plane.core.completed();
         loop {
-            let table = Arc::clone(&self.plane.desired.lock().table);
+            let table = Arc::clone(&self.plane.core.read().table);
             let is_any_awake = sleepers(&table).flat_map(|one| &one.tasks).any(|task| !task.ended);
             let used = tokio::select! {
                 ready = self.wakes.readable_mut() => {
@@ -99,7 +99,7 @@ impl SleeperWatch {
         if !self.plane.with_lb(|lb| Ok(lb.has_accepted(task)))? {
             return Ok(false);
         }
-        let proxies = self.plane.desired.lock().node.proxies.addresses.clone();
+        let proxies = self.plane.core.read().node.proxies.addresses.clone();
         let mesh_ports = http_ports(service);
         if !service.options.is_checked && proxies.is_empty() && mesh_ports.is_empty() {
             return Ok(true);

@@ -1,8 +1,6 @@
 //! Nodes that do not answer, and sockets whose peer is gone.
-use super::{DesiredState, NET_CHECK_INTERVAL, Plane};
-use crate::tables::lost_addresses;
+use super::{NET_CHECK_INTERVAL, Plane};
 use shoal_common::boxed;
-use shoal_decisions::traffic::Silence;
 use shoal_links::{Connected, LinksError, NetNs, Transport, destroy_sockets};
 use std::{
     collections::BTreeSet,
@@ -11,11 +9,6 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, sleep, sleep_until};
-
-/// How long a node must be unresponsive until connections to its removed backends count as lost. A
-/// manager needs the same time to mark a node as down. A shorter link failure must not end
-/// connections that are draining.
-const LOST_AFTER: Duration = Duration::from_secs(3);
 
 /// Changes of the unresponsive nodes that are applied without a pause. Each rewrites the tables.
 const CHANGE_BURST: u32 = 8;
@@ -35,17 +28,6 @@ impl ChangePace {
     }
 }
 
-impl DesiredState {
-    fn update_silence(&mut self) {
-        let now = Instant::now();
-        let silence = |since: &Instant| {
-            if now - *since >= LOST_AFTER { Silence::Lasting } else { Silence::Brief }
-        };
-        let all = self.unresponsive_since.iter();
-        self.node.silent = all.map(|(key, since)| (key.clone(), silence(since))).collect();
-    }
-}
-
 impl Plane {
     /// Follows which nodes are unresponsive. Meanwhile this node does not use their tasks as
     /// backends. It reacts sooner than the manager, which first has to mark the nodes as down.
@@ -55,21 +37,12 @@ impl Plane {
         let mut pace = ChangePace { full_at: Instant::now() };
         loop {
             if let Ok(mut client) = self.net.connect().await {
-                let mut known =
-                    BTreeSet::from_iter(self.desired.lock().node.silent.keys().cloned());
+                let mut known = BTreeSet::from_iter(self.core.read().node.silent.keys().cloned());
                 while let Ok(unresponsive) = client.unresponsive_peers(&known).await {
                     if unresponsive != known {
                         self.log_changes(&known, &unresponsive);
-                        {
-                            let mut desired = self.desired.lock();
-                            let now = Instant::now();
-                            desired.unresponsive_since.retain(|key, _| unresponsive.contains(key));
-                            for key in &unresponsive {
-                                desired.unresponsive_since.entry(key.clone()).or_insert(now);
-                            }
-                            desired.update_silence();
-                        }
-                        self.request_table_update();
+                        let now = Instant::now().into_std();
+                        self.core.change(|state| state.handle_silent_peers(&unresponsive, now));
                         known = unresponsive;
                         sleep_until(pace.handle_change(Instant::now())).await;
                     }
@@ -84,7 +57,7 @@ impl Plane {
     }
 
     fn log_changes(&self, before: &BTreeSet<String>, now: &BTreeSet<String>) {
-        let table = Arc::clone(&self.desired.lock().table);
+        let table = Arc::clone(&self.core.read().table);
         let names = |keys: BTreeSet<String>| {
             let peers = table.peers.iter().filter(|peer| keys.contains(&peer.public_key));
             Vec::from_iter(peers.map(|peer| peer.hostname.as_str())).join(",")
@@ -101,28 +74,14 @@ impl Plane {
 
     /// Closes containers' sockets whose peer is gone for good. So clients reconnect at once, and do
     /// not wait for TCP's timeout. If closing fails, the sockets stay open until that timeout.
-    pub(super) fn close_sockets(&self) {
-        let Ok(mut gone) = self.with_lb(|lb| Ok(lb.take_removed_addresses())) else { return };
-        let (namespaces, changed): (Vec<PathBuf>, bool) = {
-            let mut desired = self.desired.lock();
-            if desired.generation == 0 {
-                // After a start no task is known yet, so missing tasks are not gone.
-                return;
-            }
-            desired.update_silence();
-            let lost = lost_addresses(&desired.table, &desired.node);
-            gone.extend(lost.difference(&desired.lost_addresses));
-            let changed = lost != desired.lost_addresses;
-            desired.lost_addresses = lost;
-            (desired.local.values().map(|endpoint| endpoint.netns.clone()).collect(), changed)
-        };
-        if changed {
-            // The load balancer's table leaves the lost tasks out.
-            self.request_table_update();
-        }
-        if gone.is_empty() {
+    pub(super) fn close_sockets(&self, generation: u64) {
+        let Ok(gone) = self.with_lb(|lb| Ok(lb.take_removed_addresses())) else { return };
+        // After a start no task is known yet, so missing tasks are not gone.
+        if gone.is_empty() || generation == 0 {
             return;
         }
+        let namespaces: Vec<PathBuf> =
+            self.core.read().local.values().map(|endpoint| endpoint.netns.clone()).collect();
         let unwanted = |c: &Connected| {
             if c.transport != Transport::Tcp {
                 return gone.contains(&c.peer.ip());

@@ -2,10 +2,10 @@
 #[cfg(test)]
 pub(super) mod tests;
 
-use super::{DesiredState, Plane};
+use super::Plane;
 use crate::tables::{
-    BRIDGE, ChildInterface, LocalEndpoint, NodeLinks, SingleContainer, attachments,
-    bridge_attachment, on_bridge, task_children, task_veth_ifname, usable_mtu, veth_mtu,
+    ChildInterface, LocalEndpoint, NodeLinks, SingleContainer, attachments, bridge_attachment,
+    task_children, task_veth_ifname, usable_mtu, veth_mtu,
 };
 use crate::{
     NetworkDefinition, NetworkRequest, PortBinding, host_gateway::host_gateway,
@@ -15,12 +15,16 @@ use anyhow::{Context, Result};
 use shoal_common::{Durability, boxed, replace_file};
 use shoal_dns::NAME_SERVER;
 use shoal_links::{
-    Attachment, HOST_VETH_ADDRESSES, NetNs, VETH_PREFIX, VethSpec, announce, has_ipv6, host_ifname,
-    namespaces,
+    Attachment, NetNs, VETH_PREFIX, VethSpec, announce, has_ipv6, host_ifname, namespaces,
 };
 use shoal_model::{AssignedTask, NetAddresses, Network, NodeNetwork, PublishedPort, is_proxy};
 use shoal_model::{PUBLISH_ADDRESSES_LABEL, docker};
-use std::{collections::BTreeSet, fs, net::IpAddr, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    fs,
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
 
 /// A container to attach.
 pub(super) struct NewEndpoint {
@@ -49,16 +53,15 @@ impl NewEndpoint {
     }
 }
 
-impl DesiredState {
-    /// An address at which containers and other machines reach this host. For containers any
-    /// address works, except a loopback address.
-    pub(super) fn host_address(&self) -> Option<IpAddr> {
-        let others = self.node.addresses.iter().copied();
-        // They differ only if the host has lost the address that other nodes know.
-        let first = self.uplink_address.into_iter().chain(self.data_path_addr);
-        // A loopback address would be the container's own. Those of the host veth are containers'.
-        first.chain(others).find(|a| !a.is_loopback() && !HOST_VETH_ADDRESSES.contains(a))
-    }
+/// What a task or a single container asks for, before plugins have completed its networks.
+pub(super) struct Wish<'a> {
+    /// The networks that this node assigns addresses on, or calls plugins for.
+    pub(super) networks: Vec<NetworkRequest>,
+    /// MAC address of its veth, if a client has chosen one.
+    pub(super) mac: Option<[u8; 6]>,
+    pub(super) kept_netns: Option<&'a Path>,
+    /// MTU of the overlay, bytes.
+    pub(super) mtu: u32,
 }
 
 impl Plane {
@@ -69,29 +72,36 @@ impl Plane {
     pub async fn attach(
         &self,
         assigned: &AssignedTask,
-        mut node_local: Vec<NetworkRequest>,
+        node_local: Vec<NetworkRequest>,
         mtu: u32,
     ) -> Result<PathBuf> {
-        let task = &assigned.task.id;
-        self.remove_former(task).await;
-        let created = async {
-            let asked = self.ask_plugins(task, &mut node_local, None, None).await?;
-            let new = self.endpoint_of_task(assigned, node_local)?;
-            let netns = self.create_endpoint(task, new, mtu).await?;
-            self.tell_plugins(task, &asked).await.map(|()| netns)
-        };
-        let created = created.await;
-        if created.is_err() {
-            self.detach(task).await;
-        }
-        created
+        let wish = Wish { networks: node_local, mac: None, kept_netns: None, mtu };
+        let describe = |node_local| self.endpoint_of_task(assigned, node_local);
+        self.attach_container(&assigned.task.id, wish, describe).await
     }
 
-    /// Removes what an earlier daemon left when it ended while it prepared this container.
-    pub(super) async fn remove_former(&self, id: &str) {
+    /// Attaches a task, a single container or the proxy. `describe` gets the completed networks. Returns
+    /// the path of the namespace. After an error nothing is left.
+    pub(super) async fn attach_container(
+        &self,
+        id: &str,
+        mut wish: Wish<'_>,
+        describe: impl FnOnce(Vec<NetworkRequest>) -> Result<NewEndpoint>,
+    ) -> Result<PathBuf> {
+        // An earlier daemon may have ended while it prepared this container.
         if self.paths.netns.join(id).exists() || self.netns_of(id).is_some() {
             self.detach(id).await;
         }
+        let created = async {
+            let asked = self.ask_plugins(id, &mut wish.networks, wish.mac, wish.kept_netns).await?;
+            let netns = self.create_endpoint(id, describe(wish.networks)?, wish.mtu).await?;
+            self.tell_plugins(id, &asked).await.map(|()| netns)
+        };
+        let created = created.await;
+        if created.is_err() {
+            self.detach(id).await;
+        }
+        created
     }
 
     pub(super) fn endpoint_of_task(
@@ -100,21 +110,21 @@ impl Plane {
         node_local: Vec<NetworkRequest>,
     ) -> Result<NewEndpoint> {
         let task = &assigned.task;
-        let bridge = self.desired.lock().bridge;
+        let bridge = self.core.read().bridge;
         let mut named = task.spec.networks.iter().flatten().filter_map(NodeNetwork::of);
         let names_bridge = named.any(|network| network == NodeNetwork::Bridge);
         let has_veth = node_local.is_empty() || names_bridge || !task.networks.is_empty();
         let (networks, mut attachments) = if !has_veth {
             (Vec::new(), Vec::new())
         } else if task.networks.is_empty() {
-            let at = self.assign_bridge_address(&task.id)?;
+            let at = self.core.change(|state| state.assign_on_bridge(&task.id))?;
             let attachment = bridge_attachment(bridge, &at);
             (vec![at], vec![attachment])
         } else {
             let mut networks = task.networks.clone();
             let mut attached = attachments(&assigned.networks, &networks);
             if names_bridge {
-                let at = self.assign_bridge_address(&task.id)?;
+                let at = self.core.change(|state| state.assign_on_bridge(&task.id))?;
                 let leads_out = attached.iter().any(|a| a.default_route && a.address.is_ipv4());
                 let attachment = bridge_attachment(bridge, &at);
                 attached.push(Attachment { default_route: !leads_out, ..attachment });
@@ -130,7 +140,7 @@ impl Plane {
         let children = match node_local.is_empty() {
             true => Vec::new(),
             false => {
-                let addresses = self.desired.lock().assign(&task.id, &node_local)?;
+                let addresses = self.core.change(|state| state.assign(&task.id, &node_local))?;
                 task_children(&task.id, node_local, addresses, has_veth, !publishes)
             }
         };
@@ -141,7 +151,7 @@ impl Plane {
         // A manager of an earlier version does not keep the task's copy of the label.
         let of_service = assigned.service_labels.get(PUBLISH_ADDRESSES_LABEL).map(String::as_str);
         let label = task.host_addresses.as_deref().or(of_service);
-        let ports = task_bindings(host_ports, label, &self.desired.lock().node.addresses)?;
+        let ports = task_bindings(host_ports, label, &self.core.read().node.addresses)?;
         Ok(NewEndpoint {
             mac: None,
             networks,
@@ -157,12 +167,7 @@ impl Plane {
 
     /// Creates a container's network namespace and veth pair, and records them. Returns the path of
     /// the namespace, when packets are forwarded.
-    pub(super) async fn create_endpoint(
-        &self,
-        id: &str,
-        new: NewEndpoint,
-        mtu: u32,
-    ) -> Result<PathBuf> {
+    async fn create_endpoint(&self, id: &str, new: NewEndpoint, mtu: u32) -> Result<PathBuf> {
         self.opened().await;
         // First, so that no veth exists without the programs that enforce its access rules.
         self.load_programs(shoal_lb::ProgramGroup::Containers).await?;
@@ -206,6 +211,7 @@ impl Plane {
             networks,
             ports,
             outside: outside(&attachments),
+            attachments: Some(attachments.clone()),
             mtu,
             max_mtu,
             resolvers,
@@ -214,7 +220,7 @@ impl Plane {
             children,
         };
         self.record(id, &endpoint)?;
-        self.desired.lock().local.insert(id.to_owned(), endpoint.clone());
+        self.core.change(|state| state.handle_attached(id, endpoint.clone()));
         self.wait_until_applied().await?;
         announce_addresses(&endpoint, &attachments).await;
         Ok(path)
@@ -224,6 +230,8 @@ impl Plane {
     /// container would lose its network when the daemon restarts.
     pub(super) fn record(&self, task: &str, endpoint: &LocalEndpoint) -> Result<()> {
         let path = self.paths.endpoints.join(format!("{task}.json"));
+        // A cleaner may have removed the directory.
+        fs::create_dir_all(&self.paths.endpoints)?;
         replace_file(&path, &serde_json::to_vec(endpoint)?, Durability::ProcessEnd)
             .with_context(|| format!("write {}", path.display()))
     }
@@ -232,7 +240,7 @@ impl Plane {
     /// Must be called before any container is attached. Programs attached to those links are
     /// removed when the load balancer is opened.
     pub(crate) async fn remove_unrecorded(&self) -> Result<()> {
-        let known: BTreeSet<String> = self.desired.lock().local.keys().cloned().collect();
+        let known: BTreeSet<String> = self.core.read().local.keys().cloned().collect();
         let of_known: BTreeSet<String> = known.iter().map(|task| host_ifname(task)).collect();
         // Links are removed first, because a process may still use a namespace that has no file.
         for link in self.links.names_with_prefix(VETH_PREFIX).await? {
@@ -249,71 +257,24 @@ impl Plane {
         Ok(())
     }
 
-    /// Sets the veth pairs' MTU to the overlay's, which follows the uplink's.
-    pub(super) async fn update_mtus(&self) {
-        let others: Vec<(String, LocalEndpoint)> = {
-            let desired = self.desired.lock();
-            let fitting = desired.local.iter().map(|(task, endpoint)| {
-                let mtu = veth_mtu(desired.node.overlay_mtu, endpoint.max_mtu);
-                (task, endpoint, mtu)
-            });
-            let others = fitting.filter(|(_, endpoint, mtu)| endpoint.mtu != *mtu);
-            others
-                .map(|(task, at, mtu)| (task.clone(), LocalEndpoint { mtu, ..at.clone() }))
-                .collect()
-        };
-        for (task, endpoint) in others {
-            let mtu = endpoint.mtu;
-            if let Err(error) = self.set_mtu(&task, endpoint).await {
-                // The next update tries again, if the container still exists.
-                tracing::warn!(
-                    task,
-                    mtu,
-                    "cannot change the MTU of a container's interface; trying again: {error:#}"
-                );
-            }
-        }
-    }
-
-    async fn set_mtu(&self, task: &str, endpoint: LocalEndpoint) -> Result<()> {
-        let netns = NetNs::open(&endpoint.netns)?;
-        let inside = endpoint.veth_ifname();
-        self.links.set_veth_mtu(&netns, &endpoint.host_ifname, inside, endpoint.mtu).await?;
-        if let Some(known) = self.desired.lock().local.get_mut(task) {
-            known.mtu = endpoint.mtu;
-            self.record(task, known)?;
-        }
-        Ok(())
-    }
-
-    /// Assigns an address to a task without networks.
-    fn assign_bridge_address(&self, task: &str) -> Result<NetAddresses> {
-        let mut desired = self.desired.lock();
-        let taken = desired.taken(BRIDGE);
-        let at = on_bridge(desired.bridge, &taken);
-        let at = at.context("no address is left for tasks without networks")?;
-        desired.assigned.entry(task.to_owned()).or_default().push(at.clone());
-        Ok(at)
-    }
-
     /// The network namespace of a task's container, if it is attached.
     pub fn netns_of(&self, task: &str) -> Option<PathBuf> {
-        self.desired.lock().local.get(task).map(|e| e.netns.clone())
+        self.core.read().local.get(task).map(|e| e.netns.clone())
     }
 
     /// Addresses of a task's container, including those that this node has assigned.
     pub fn addresses_of(&self, task: &str) -> Vec<NetAddresses> {
-        self.desired.lock().local.get(task).map(LocalEndpoint::all_addresses).unwrap_or_default()
+        self.core.read().local.get(task).map(LocalEndpoint::all_addresses).unwrap_or_default()
     }
 
     /// Sets what `host-gateway` stands for in place of the default bridge's gateways.
     pub(crate) fn set_host_gateway(&self, addresses: &[IpAddr]) {
-        self.desired.lock().host_gateway = addresses.to_vec();
+        self.core.change(|state| state.handle_host_gateway(addresses));
     }
 
     /// The addresses that `host-gateway` stands for.
     pub fn host_gateway(&self) -> Vec<IpAddr> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         if !desired.host_gateway.is_empty() {
             return desired.host_gateway.clone();
         }
@@ -327,7 +288,7 @@ impl Plane {
 
     /// Ports published on this node alone that lead to the task.
     pub fn ports_of(&self, task: &str) -> Vec<PublishedPort> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let ports = desired.local.get(task).into_iter().flat_map(|endpoint| &endpoint.ports);
         let port = |port: &PortBinding| PublishedPort {
             protocol: port.protocol,
@@ -344,18 +305,14 @@ impl Plane {
     /// Does not wait until the data plane is updated.
     pub fn retire(&self, task: &str) {
         self.ports.lock().release(task);
-        if let Some(endpoint) = self.desired.lock().local.get_mut(task) {
-            endpoint.serving = false;
-        }
-        self.request_update();
+        self.core.change(|state| state.handle_exit(task));
     }
 
     /// Removes the veth pair and namespace of a task or single container, if they exist.
     #[boxed]
     pub async fn detach(&self, task: &str) {
         self.ports.lock().release(task);
-        let endpoint = self.desired.lock().local.remove(task);
-        self.request_update();
+        let endpoint = self.core.change(|state| state.handle_detaching(task));
         self.return_to_plugins(task).await;
         if let Some(endpoint) = endpoint
             && let Err(error) = self.detach_children(&endpoint).await
@@ -375,24 +332,24 @@ impl Plane {
         }
         let _ = fs::remove_file(self.paths.endpoints.join(format!("{task}.json")));
         // The addresses are freed last, because the veth had them until now.
-        self.desired.lock().assigned.remove(task);
+        self.core.change(|state| state.handle_detached(task));
     }
 
     /// Tasks whose containers are attached.
     pub fn attached_tasks(&self) -> Vec<String> {
-        let desired = self.desired.lock();
+        let desired = self.core.read();
         let tasks = desired.local.iter().filter(|(_, endpoint)| endpoint.container.is_none());
         tasks.map(|(task, _)| task.clone()).filter(|task| !is_proxy(task)).collect()
     }
 
     /// The addresses of all attached containers.
     pub fn addresses_in_use(&self) -> Vec<std::net::Ipv4Addr> {
-        self.desired.lock().local.values().flat_map(|e| &e.networks).map(|at| at.v4).collect()
+        self.core.read().local.values().flat_map(|e| &e.networks).map(|at| at.v4).collect()
     }
 
     /// Whether any container is attached.
     pub(crate) fn has_endpoints(&self) -> bool {
-        !self.desired.lock().local.is_empty()
+        !self.core.read().local.is_empty()
     }
 }
 

@@ -22,7 +22,7 @@ impl Plane {
     /// something authentic arrives.
     #[boxed]
     pub async fn answering_tunnels(&self, nodes: &[String]) -> Result<Vec<String>> {
-        let table = self.desired.lock().table.clone();
+        let table = self.core.read().table.clone();
         let own = table.overlay.context("this node has no overlay address")?;
         let peers: Vec<_> = table.peers.iter().filter(|p| nodes.contains(&p.node_id)).collect();
         let mut net = self.net.connect().await?;

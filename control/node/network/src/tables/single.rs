@@ -498,7 +498,7 @@ mod tests {
         ]);
         let table = with_own_networks(&Arc::default(), &local);
         let named = with_containers(&table, &local, "n1");
-        let net = net_table(1, &named, &crate::tables::tests::links(), &local);
+        let net = net_table(1, &named, &tests::links(), &local);
         let found = |networks: &[&str], name: &str| {
             let networks: Vec<String> = networks.iter().map(|n| (*n).to_owned()).collect();
             net.names.find(&networks, name).map(|(addresses, _)| addresses.to_vec())
@@ -595,12 +595,7 @@ mod tests {
         let lb = lb_table(&table, &tests::node(), &local);
         assert!(lb.endpoints.is_empty() && lb.subnets.is_empty() && lb.callers.is_empty());
         assert!(gateways(&[lan()]).is_empty(), "another host has the gateway's address");
-        let net = net_table(
-            1,
-            &with_containers(&table, &local, "n1"),
-            &crate::tables::tests::links(),
-            &local,
-        );
+        let net = net_table(1, &with_containers(&table, &local, "n1"), &tests::links(), &local);
         let networks = &net.endpoints[0].networks;
         assert!(networks[..] == ["id-of-lan".to_owned()] && net.endpoints[0].outbound);
         let (addresses, _) = net.names.find(networks, "db").unwrap();
@@ -615,12 +610,7 @@ mod tests {
         let link = ContainerLink { container: "db".into(), alias: "sql".into() };
         let found = |local: &Endpoints, id: &str| {
             let table = with_own_networks(&Arc::default(), local);
-            let net = net_table(
-                1,
-                &with_containers(&table, local, "n1"),
-                &crate::tables::tests::links(),
-                local,
-            );
+            let net = net_table(1, &with_containers(&table, local, "n1"), &tests::links(), local);
             let endpoint = net.endpoints.iter().find(|endpoint| endpoint.task == id).unwrap();
             net.names.find(&endpoint.networks, "sql").map(|(addresses, _)| addresses.to_vec())
         };

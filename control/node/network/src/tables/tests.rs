@@ -78,6 +78,7 @@ pub(crate) fn attached_endpoint() -> LocalEndpoint {
         networks: vec![at("app", [10, 0, 1, 11]), at("ing", [10, 0, 0, 11])],
         ports: vec![],
         outside: vec![],
+        attachments: None,
         serving: true,
         container: None,
         children: vec![],
@@ -126,10 +127,10 @@ fn local_and_remote_tasks_become_backends_of_the_vip_and_of_the_port() {
 fn only_containers_on_a_network_that_leads_out_may_use_the_hosts_resolvers() {
     let mut table = table(vec![task("a", "n1", true, 11)]);
     let local = Endpoints::from([("a".into(), attached_endpoint())]);
-    assert!(net_table(1, &table, &crate::tables::tests::links(), &local).endpoints[0].outbound);
+    assert!(net_table(1, &table, &links(), &local).endpoints[0].outbound);
     table.networks[0].internal = true;
     assert!(
-        !net_table(1, &table, &crate::tables::tests::links(), &local).endpoints[0].outbound,
+        !net_table(1, &table, &links(), &local).endpoints[0].outbound,
         "nor by the routing mesh"
     );
 }
@@ -272,7 +273,7 @@ fn tasks_without_networks_have_an_address_each() {
 #[test]
 fn containers_ask_names_of_their_networks_but_not_of_the_mesh() {
     let local = Endpoints::from([("a".into(), attached_endpoint())]);
-    let net = net_table(3, &table(vec![]), &crate::tables::tests::links(), &local);
+    let net = net_table(3, &table(vec![]), &links(), &local);
     assert_eq!(net.endpoints[0].networks, ["app"]);
     assert_eq!(net.peers[0].hostname, "node2");
 }
@@ -298,6 +299,6 @@ fn an_address_that_two_peers_have_leads_to_neither() {
     table.peers[0].allowed_ips = vec![own, contested];
     let first = table.peers[0].clone();
     table.peers.push(TablePeer { node_id: "n3".into(), allowed_ips: vec![contested], ..first });
-    let peers = net_table(1, &table, &crate::tables::tests::links(), &Endpoints::new()).peers;
+    let peers = net_table(1, &table, &links(), &Endpoints::new()).peers;
     assert_eq!(Vec::from_iter(peers.into_iter().flat_map(|peer| peer.allowed_ips)), [own]);
 }

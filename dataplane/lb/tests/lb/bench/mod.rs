@@ -101,3 +101,11 @@ pub fn run(command: &str) {
     let output = Command::new(words.next().unwrap()).args(words).output().unwrap();
     assert!(output.status.success(), "{command}: {output:?}");
 }
+
+pub fn uplink(ifname: &str) -> shoal_lb::Post {
+    shoal_lb::Post { role: shoal_lb::Role::Uplink, ifname: ifname.to_owned() }
+}
+
+pub fn overlay(ifname: &str) -> shoal_lb::Post {
+    shoal_lb::Post { role: shoal_lb::Role::Overlay, ifname: ifname.to_owned() }
+}

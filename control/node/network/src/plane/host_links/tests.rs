@@ -1,8 +1,7 @@
 //! Tests with real links. Each of them creates a namespace that acts as the host.
-use super::{AttachedLinks, Egress};
-use crate::plane::{
-    PlaneNode,
-    veths::tests::{ip, on_host, plane_of},
+use crate::{
+    plane::veths::tests::{ip, on_host, plane_of},
+    state::{AttachedLinks, PlaneNode},
 };
 use shoal_links::{InterfaceAddress, Uplink};
 use std::net::IpAddr;
@@ -56,9 +55,8 @@ fn a_node_that_has_lost_its_address_uses_another_one_until_it_is_back() {
             ip(command);
             let (uplink, address) = plane.uplink().await.unwrap();
             assert_eq!((uplink.ifname.as_str(), address), ("up0", expected.into()));
-            let mut desired = plane.desired.lock();
-            desired.uplink_address = Some(address);
-            assert_eq!(desired.has_lost_address(), is_lost);
+            plane.core.change(|state| state.uplink_address = Some(address));
+            assert_eq!(plane.core.read().has_lost_address(), is_lost);
         }
     });
 }
@@ -68,24 +66,13 @@ fn an_address_that_the_host_gets_without_a_route_is_noticed() {
     on_host("address", async |dir| {
         add_uplink();
         let plane = plane_of(&dir, PlaneNode::Alone);
-        let (uplink, address) = plane.uplink().await.unwrap();
-        let Egress { masquerade, gateways, .. } = plane.egress(address, &uplink).await.unwrap();
-        let addresses = plane.host_addresses(&uplink).await.unwrap();
-        {
-            let mut desired = plane.desired.lock();
-            desired.node.masquerade = Some(masquerade);
-            desired.node.gateways = gateways;
-            desired.uplink_mtu = uplink.mtu;
-            desired.node.addresses = addresses;
-            desired.node.outer_ifindex = uplink.ifindex;
-            (desired.uplink, desired.uplink_address) = (Some(uplink.ifname), Some(address));
-        }
+        let host_veth = plane.links.ensure_host_veth(shoal_lb::HOST_VETH_MACS).await.unwrap();
         let mut noticed = Vec::new();
         for command in ["link show up0", "address add 192.0.2.50/32 dev up0"] {
             ip(command);
-            let before = *plane.requested.borrow();
-            plane.follow_host().await.unwrap();
-            noticed.push(*plane.requested.borrow() > before);
+            let host = plane.read_host(host_veth).await.unwrap();
+            assert!(host.own.has_next_hops);
+            noticed.push(host.addresses.contains(&[192, 0, 2, 50].into()));
         }
         assert_eq!(noticed, [false, true]);
     });

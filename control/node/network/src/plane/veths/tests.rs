@@ -1,6 +1,7 @@
 //! Tests with real links and namespaces. Each test creates a namespace that acts as the host.
 use crate::{
-    plane::{Plane, PlaneNode, PlanePaths, load},
+    plane::{Plane, PlanePaths, load},
+    state::PlaneNode,
     supervisor::{NetCommand, NetSupervisor},
     tables::{LocalEndpoint, SingleContainer},
 };
@@ -30,6 +31,7 @@ fn endpoint(dir: &Path, task: &str) -> LocalEndpoint {
         networks: vec![],
         ports: vec![],
         outside: vec![],
+        attachments: None,
         mtu: 1_420,
         max_mtu: None,
         resolvers: vec![],
@@ -137,7 +139,7 @@ fn a_full_disk_costs_no_container_its_record() {
         let error = plane.record("known", &LocalEndpoint { mtu: 1_280, ..before.clone() });
         assert!(format!("{:#}", error.unwrap_err()).contains("No space left"));
         assert_eq!(load(&records).unwrap()["known"], before);
-        assert!(plane.desired.lock().local.is_empty(), "it was made before there was a record");
+        assert!(plane.core.read().local.is_empty(), "it was made before there was a record");
     });
 }
 

@@ -1,10 +1,10 @@
 //! Which clients the published ports admit, by the labels of their services and containers.
-use super::{DesiredState, Plane};
+use super::NodeState;
 use shoal_lb::ClientRules;
 use shoal_model::{AssignedTask, ClientPolicy, NodeTable};
 use std::collections::BTreeMap;
 
-impl DesiredState {
+impl NodeState {
     /// Call it before `next` becomes the table.
     pub(super) fn follow_service_clients(&mut self, next: &NodeTable) {
         for id in self.table.services.changed(&next.services) {
@@ -29,16 +29,13 @@ impl DesiredState {
         }
         rules
     }
-}
 
-impl Plane {
-    /// Sets the lists for the ports that tasks publish on this node alone. The table does not have
-    /// their services unless these are on a network. Call it before [`Plane::set_table`].
-    pub fn set_task_clients(&self, tasks: &[AssignedTask]) {
-        let mut desired = self.desired.lock();
+    /// Takes the lists for the ports that tasks publish on this node alone. The table does not have
+    /// their services unless these are on a network.
+    pub(crate) fn handle_task_clients(&mut self, tasks: &[AssignedTask]) {
         // A task keeps its list while it stops, also when its service and its labels are gone.
-        let mut lists: BTreeMap<String, ClientPolicy> = desired.task_clients.clone();
-        lists.retain(|task, _| desired.local.contains_key(task));
+        let mut lists: BTreeMap<String, ClientPolicy> = self.task_clients.clone();
+        lists.retain(|task, _| self.local.contains_key(task));
         for assigned in tasks.iter().filter(|assigned| !assigned.service_removed) {
             let task = assigned.task.id.clone();
             match ClientPolicy::parse(&*assigned.service_labels) {
@@ -48,9 +45,8 @@ impl Plane {
                 Err(_) => lists.insert(task, ClientPolicy { allow: Some(vec![]), deny: vec![] }),
             };
         }
-        if desired.task_clients != lists {
-            desired.task_clients = lists;
-            drop(desired);
+        if self.task_clients != lists {
+            self.task_clients = lists;
             self.request_update();
         }
     }
