@@ -92,7 +92,7 @@ impl Activity {
 }
 
 /// The `stat` file from its third field on. The name before it may contain any character.
-fn stat_from_state(directory: &Path) -> Option<String> {
+pub(crate) fn stat_from_state(directory: &Path) -> Option<String> {
     let stat = fs::read_to_string(directory.join("stat")).ok()?;
     Some(stat.rsplit_once(") ")?.1.to_owned())
 }

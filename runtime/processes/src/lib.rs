@@ -3,13 +3,18 @@
 //! it. It must not change the bytes on a control socket, because the other end may be another version.
 
 mod channel;
+mod control_socket;
+pub mod deleted;
 pub mod descriptors;
 mod hang;
 pub mod log;
+mod pace;
 mod process;
 mod start;
 
 pub use channel::Channel;
+pub use control_socket::{ControlSocket, NewSocket};
 pub use hang::{HangDetector, unless_hung};
+pub use pace::RepairPace;
 pub use process::Process;
 pub use start::{Exit, StartLimit, Starting, Startup, spawn_detached};

@@ -31,7 +31,8 @@ impl Process {
         Process::open(pid.ok_or(io::ErrorKind::NotConnected)?)
     }
 
-    pub(crate) fn open(pid: Pid) -> io::Result<Process> {
+    /// The process that has this id now.
+    pub fn open(pid: Pid) -> io::Result<Process> {
         let pidfd = pipe::Receiver::from_owned_fd_unchecked(pidfd_open(pid, PidfdFlags::empty())?)?;
         Ok(Process { pid: pid.as_raw_nonzero().get().unsigned_abs(), pidfd })
     }
@@ -70,9 +71,7 @@ impl Process {
 
     /// The arguments after the program's name. `None` if they cannot be read.
     pub fn arguments(&self) -> Option<Vec<OsString>> {
-        let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok()?;
-        let words = line.strip_suffix(b"\0")?.split(|byte| *byte == 0);
-        Some(words.skip(1).map(|word| OsStr::from_bytes(word).to_owned()).collect())
+        arguments_of(self.pid)
     }
 
     /// Whether it runs the file that is now at `program`, with libraries as new as the caller's.
@@ -98,6 +97,12 @@ impl Process {
         let other = fs::metadata(path).ok()?;
         Some(own.dev() == other.dev() && own.ino() == other.ino())
     }
+}
+
+pub(crate) fn arguments_of(pid: u32) -> Option<Vec<OsString>> {
+    let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let words = line.strip_suffix(b"\0")?.split(|byte| *byte == 0);
+    Some(words.skip(1).map(|word| OsStr::from_bytes(word).to_owned()).collect())
 }
 
 /// The inode numbers of the deleted libraries in a memory map (proc_pid_maps(5)).
