@@ -15,6 +15,7 @@ use shoal_common::{
 
 use crate::error::{IoContext, RuntimeError};
 use crate::info::{ExitStatus, Started};
+use crate::lost_files;
 
 /// Number of attempts to remove a directory in which files are still created, and the pause between
 /// them.
@@ -135,9 +136,12 @@ impl Dirs {
     /// Takes the lock that a running shim holds. `None` while a shim holds it.
     pub(crate) fn try_lock(&self) -> Result<Option<File>, RuntimeError> {
         let path = self.lock();
-        let open = File::options().create(true).truncate(false).read(true).write(true).open(&path);
-        let file = match open {
+        let file = match File::options().read(true).write(true).open(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                // A cleaner may have deleted the file, and a new one would be free.
+                if lost_files::shim_without_lock(self)?.is_some() {
+                    return Ok(None);
+                }
                 fs::create_dir_all(&self.bundle).at("create", &self.bundle)?;
                 File::create(&path).at("create", &path)?
             }

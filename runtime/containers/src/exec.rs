@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use crate::app_armor;
 use crate::error::{FailedStep, RuntimeError};
 use crate::info::Stream;
+use crate::lost_files;
 use crate::monitor::{read_frame, read_reply, send, write_frame};
 use crate::oci::{Identity, process_object};
 use crate::privileges;
@@ -104,7 +105,12 @@ impl Runtime {
             return Err(RuntimeError::NotRunning { id: container.id().to_owned() });
         }
         let (shared, it) = (Arc::clone(&self.shared), Arc::clone(&container));
-        let mut request = blocking(move || request(&shared, &it, &spec)).await?;
+        let mut request = blocking(move || {
+            // The bundle says how the process is confined.
+            lost_files::restore(&it.dirs, it.id())?;
+            request(&shared, &it, &spec)
+        })
+        .await?;
         if is_probe {
             request.process[PROBE] = true.into();
         }

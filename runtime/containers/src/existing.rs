@@ -10,6 +10,7 @@ use crate::error::{IoContext, RuntimeError};
 use crate::image_mounts;
 use crate::info::ContainerState;
 use crate::lifecycle::Recovered;
+use crate::lost_files;
 use crate::memory;
 use crate::monitor;
 use crate::runtime::{Shared, Stored};
@@ -57,9 +58,12 @@ impl Shared {
             // container never existed.
             return remove_tree(&directory);
         };
+        let dirs = Dirs { data: directory, bundle: self.config.exec_root.join(name) };
+        if let Err(error) = lost_files::restore(&dirs, name) {
+            tracing::warn!(container = name, %error, "cannot restore a container's deleted files");
+        }
         // What a temporary container got at its start.
-        let changed = self.config.exec_root.join(name).join("container.json");
-        let stored = read_json(&changed).ok().flatten().unwrap_or(stored);
+        let stored = read_json(&dirs.container_in_memory()).ok().flatten().unwrap_or(stored);
         let container = self.container(stored);
         let recovered = monitor::recover(self, &container).unwrap_or_else(|error| {
             // The task that watches the container determines its state.

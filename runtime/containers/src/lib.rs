@@ -52,6 +52,7 @@ mod limits;
 mod lock;
 mod logfile;
 mod logs;
+mod lost_files;
 mod lost_shim;
 mod memory;
 mod monitor;

@@ -7,7 +7,7 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_common::{short_id, spawn};
+use shoal_common::{Backoff, short_id, spawn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -18,6 +18,7 @@ use crate::health::Health;
 use crate::image_mounts;
 use crate::info::ContainerState;
 use crate::lifecycle::Recovered;
+use crate::lost_files;
 use crate::lost_shim;
 use crate::memory;
 use crate::pause::is_frozen;
@@ -29,6 +30,8 @@ use crate::wire::{HEADER, Kind, Reply, Request, header, parse_header};
 
 /// Interval at which an ending shim is checked.
 const PAUSE: Duration = Duration::from_millis(20);
+/// The interval grows to this for a shim that runs, but cannot be reached.
+const LONG_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum time for which the exit is not reported because the container's root is still being
 /// unmounted. An unmount normally takes milliseconds.
 const UNMOUNT: Duration = Duration::from_secs(1);
@@ -45,13 +48,17 @@ pub(crate) async fn watch(shared: Arc<Shared>, container: Arc<Container>) {
         });
         spawn(probe::run(Arc::clone(&shared), Arc::clone(&container), check))
     });
-    wait_for_end(shared, container).await;
+    tokio::select! {
+        () = wait_for_end(shared, Arc::clone(&container)) => {}
+        never = lost_files::watch(&container) => match never {},
+    }
     if let Some(probes) = probes {
         probes.abort();
     }
 }
 
 async fn wait_for_end(shared: Arc<Shared>, container: Arc<Container>) {
+    let mut backoff = Backoff::new(PAUSE, LONG_PAUSE);
     loop {
         if let Ok(mut stream) = send(&container, &Request::Wait).await
             && read_reply(&container, &mut stream).await.is_ok()
@@ -63,7 +70,10 @@ async fn wait_for_end(shared: Arc<Shared>, container: Arc<Container>) {
         }
         let (own, it) = (Arc::clone(&shared), Arc::clone(&container));
         match blocking(move || recover(&own, &it)).await {
-            Ok(found) if found.state == ContainerState::Running => tokio::time::sleep(PAUSE).await,
+            Ok(found) if found.state == ContainerState::Running => {
+                let is_unreachable = lost_files::are_missing(&container.dirs);
+                tokio::time::sleep(if is_unreachable { backoff.advance() } else { PAUSE }).await;
+            }
             Ok(found) => {
                 unmount_root(&shared, &container).await;
                 publish_end(&shared, &container, found).await;
@@ -213,6 +223,7 @@ pub(crate) async fn send(
     request: &Request,
 ) -> Result<UnixStream, RuntimeError> {
     let deadline = Instant::now() + REQUEST_TIMEOUT;
+    let mut has_restored = false;
     loop {
         if !container.running() {
             return Err(RuntimeError::NotRunning { id: container.id().to_owned() });
@@ -221,6 +232,10 @@ pub(crate) async fn send(
         let early = container.life.borrow().started.is_none() && Instant::now() < deadline;
         match connect(container, request).await {
             Ok(stream) => return Ok(stream),
+            Err(e) if e.kind() == io::ErrorKind::NotFound && !has_restored => {
+                has_restored = true;
+                lost_files::restore_for(container).await?;
+            }
             // Retries while the shim is alive. If it has ended, the task that watches it updates
             // the state.
             Err(e) if early && absent(&e) && alive(container).await? => {

@@ -77,6 +77,9 @@ pub(crate) enum Request {
     /// Attach a client to the container's first process. Shims of earlier versions do not know this
     /// request, and close the connection.
     Attach(AttachRequest),
+    /// Put back the files that were deleted from the bundle. Shims of earlier versions close the
+    /// connection.
+    RestoreFiles,
 }
 
 /// The streams to which a client attaches.

@@ -17,6 +17,7 @@ use rustix::net::sockopt::set_socket_send_buffer_size_force;
 use rustix::process::pidfd_send_signal;
 
 use super::clients::Clients;
+use super::kept_files::KeptFiles;
 use super::notes::note;
 use super::{ShimConfig, console, exec, signals};
 use crate::wire::{Failure, Kind, MAX_CLIENTS, Reply, Request, read_frame, write_reply};
@@ -46,6 +47,8 @@ pub(super) struct Shared {
     pub(super) config: ShimConfig,
     process: Process,
     clients: Arc<Clients>,
+    /// `None` if they could not be opened.
+    files: Mutex<Option<KeptFiles>>,
     connections: AtomicUsize,
     execs: AtomicUsize,
     exec_streams: Mutex<Vec<Weak<UnixStream>>>,
@@ -57,11 +60,17 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(config: ShimConfig, process: Process, clients: Arc<Clients>) -> Self {
+    pub(super) fn new(
+        config: ShimConfig,
+        process: Process,
+        clients: Arc<Clients>,
+        files: Option<KeptFiles>,
+    ) -> Self {
         Self {
             config,
             process,
             clients,
+            files: Mutex::new(files),
             connections: AtomicUsize::new(0),
             execs: AtomicUsize::new(0),
             exec_streams: Mutex::default(),
@@ -96,6 +105,8 @@ pub(super) fn start(listener: UnixListener, shared: Arc<Shared>) -> io::Result<(
         for stream in listener.incoming() {
             match stream {
                 Ok(stream) => spawn_connection(stream, &shared),
+                // The socket was shut down, because another one has replaced it.
+                Err(e) if e.kind() == io::ErrorKind::InvalidInput => return,
                 Err(e) => {
                     note("accept", e);
                     // Probably out of file descriptors. The pause avoids a busy loop.
@@ -135,7 +146,7 @@ impl Drop for Permit<'_> {
     }
 }
 
-fn serve(mut stream: UnixStream, shared: &Shared) -> io::Result<()> {
+fn serve(mut stream: UnixStream, shared: &Arc<Shared>) -> io::Result<()> {
     let too_many = |what: String| {
         Reply::Failed(Failure { reason: format!("more than {what} of this container"), code: 126 })
     };
@@ -162,6 +173,9 @@ fn serve(mut stream: UnixStream, shared: &Shared) -> io::Result<()> {
         }
         Request::Exec(request) => match Permit::acquire(&shared.execs, MAX_EXECS) {
             Some(_permit) => {
+                if let Err(e) = restore_files(shared) {
+                    return write_reply(&mut stream, &replied(Err(e)));
+                }
                 let known = Arc::new(stream.try_clone()?);
                 shared.exec_streams.lock().retain(|other| other.strong_count() > 0);
                 shared.exec_streams.lock().push(Arc::downgrade(&known));
@@ -169,12 +183,18 @@ fn serve(mut stream: UnixStream, shared: &Shared) -> io::Result<()> {
             }
             None => too_many(format!("{MAX_EXECS} execs")),
         },
+        Request::RestoreFiles => replied(restore_files(shared)),
         Request::Attach(request) => match Permit::acquire(&shared.attached, MAX_CLIENTS) {
             Some(_permit) => return shared.clients.serve(stream, request),
             None => too_many(format!("{MAX_CLIENTS} attached clients")),
         },
     };
     write_reply(&mut stream, &reply)
+}
+
+fn restore_files(shared: &Arc<Shared>) -> io::Result<()> {
+    let Some(files) = &mut *shared.files.lock() else { return Ok(()) };
+    files.restore()?.map_or(Ok(()), |listener| start(listener, Arc::clone(shared)))
 }
 
 fn signal(shared: &Shared, number: i32) -> io::Result<()> {
@@ -231,7 +251,7 @@ mod tests {
         let clients = Arc::new(Clients::new(&config, None));
         let (ended, _end) = pipe_with(PipeFlags::CLOEXEC).unwrap();
         let process = Process { init: pidfd, terminal: None, ended };
-        let shared = Shared::new(config, process, clients);
+        let shared = Shared::new(config, process, clients, None);
         shared.execs.store(MAX_EXECS, Ordering::Relaxed);
         shared.connections.store(MAX_EXECS + MAX_CLIENTS, Ordering::Relaxed);
         let home = tempfile::tempdir().unwrap();

@@ -23,6 +23,7 @@ mod handover;
 mod helper;
 mod init;
 mod journald;
+mod kept_files;
 mod late_binds;
 mod load_filter;
 pub(crate) mod log;

@@ -18,6 +18,7 @@ use super::ShimConfig;
 use super::clients::Clients;
 use super::container::{self, Running, failure_of, listen};
 use super::control::{self, Process, Shared};
+use super::kept_files::KeptFiles;
 use super::notes::{self, note};
 use super::output::{Outputs, Sinks};
 use super::{cause, deadlines};
@@ -158,7 +159,9 @@ fn start(config: &ShimConfig, cgroups: &Hierarchies, dirs: &Dirs) -> Result<Sess
         Outputs::start(sinks, Arc::clone(&clients), streams).map_err(|e| failure_of(&e))?;
     let (ended, end) = pipe_with(PipeFlags::CLOEXEC).map_err(|e| failure_of(&e))?;
     let process = Process { init: pidfd, terminal, ended };
-    let shared = Arc::new(Shared::new(config.clone(), process, Arc::clone(&clients)));
+    let files = KeptFiles::open(dirs, &config.id, &listener);
+    let files = files.inspect_err(|e| note("keep the bundle's files", e)).ok();
+    let shared = Arc::new(Shared::new(config.clone(), process, Arc::clone(&clients), files));
     control::start(listener, Arc::clone(&shared)).map_err(|e| failure_of(&e))?;
     Ok(Session { running, outputs, clients, shared, end, init })
 }

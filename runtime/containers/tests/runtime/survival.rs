@@ -45,6 +45,76 @@ fn a_new_daemon_finds_what_runs_and_what_ended_meanwhile() {
     });
 }
 
+/// Deletes all files and sockets, as a cleaner of `/run` does.
+fn clean(directory: &Path) {
+    for entry in fs::read_dir(directory).expect("the bundle exists").flatten() {
+        if entry.path().is_dir() {
+            clean(&entry.path());
+        } else {
+            fs::remove_file(entry.path()).expect("the file was just listed");
+        }
+    }
+}
+
+#[test]
+fn a_container_survives_the_loss_of_its_run_time_files() {
+    let home = Home::new();
+    let is_confined = async |runtime: &Runtime| {
+        exec(runtime, "kept", shell("grep Seccomp: /proc/self/status")).await.1 == "Seccomp:\t2\n"
+    };
+    let before = daemon(async {
+        let runtime = home.runtime().await;
+        let spec = ContainerSpec { temporary: true, ..script("kept", "exec sleep 600") };
+        let id = runtime.create(spec).await.unwrap().id;
+        let change = |spec: &mut ContainerSpec| spec.hostname = Some("given".to_owned());
+        runtime.update_for_start(&id, change).await.unwrap();
+        runtime.start(&id).await.unwrap();
+        clean(&home.bundle(&id));
+        assert!(is_confined(&runtime).await);
+        fs::remove_file(home.bundle(&id).join("seccomp.bpf")).unwrap();
+        assert!(is_confined(&runtime).await);
+        runtime.inspect(&id).unwrap()
+    });
+    let bundle = home.bundle(&before.id);
+    clean(&bundle);
+    daemon(async {
+        let runtime = home.runtime().await;
+        let after = runtime.inspect("kept").unwrap();
+        assert_eq!(after.state, ContainerState::Running);
+        assert_eq!(after.pid, before.pid);
+        assert_eq!(after.spec.hostname.as_deref(), Some("given"));
+        fs::remove_dir_all(&bundle).unwrap();
+        runtime.signal("kept", Signal::CONT.as_raw()).await.unwrap();
+        assert!(is_confined(&runtime).await);
+        runtime.signal("kept", 9).await.unwrap();
+        let status = runtime.wait("kept").await.unwrap();
+        assert_eq!(status.code, 137);
+        assert_eq!(status.error, None);
+    });
+}
+
+#[test]
+fn a_shim_that_cannot_restore_its_lock_still_counts_as_running() {
+    let home = Home::new();
+    let before = daemon(async {
+        let runtime = home.runtime().await;
+        let id = run(&runtime, script("kept", "exec sleep 600")).await;
+        runtime.inspect(&id).unwrap()
+    });
+    let first_process = Pid::from_raw(before.pid.unwrap()).unwrap();
+    let shim = shoal_processes::deleted::parent_of(first_process).unwrap();
+    kill_process(shim, Signal::STOP).unwrap();
+    clean(&home.bundle(&before.id));
+    daemon(async {
+        let runtime = home.runtime().await;
+        let state = runtime.inspect("kept").unwrap().state;
+        kill_process(shim, Signal::CONT).unwrap();
+        assert_eq!(state, ContainerState::Running);
+        assert_eq!(exec(&runtime, "kept", shell("echo hi")).await.1, "hi\n");
+        runtime.remove("kept", true).await.unwrap();
+    });
+}
+
 #[test]
 fn the_end_of_a_temporary_container_is_known_until_the_host_goes_down() {
     let home = Home::new();
