@@ -9,13 +9,16 @@ mod handover;
 use address::Address;
 use futures_util::future::join_all;
 use shoal_common::{
-    Boxed, Durability, JsonFile, OnDamage, boxed, chain, replace_file, spawn, tick,
+    Boxed, Durability, JsonFile, OnDamage, boxed, chain,
+    repairs::{self, Repaired},
+    replace_file, spawn, tick,
 };
 use shoal_feature_registration::{Contact, NodeContext, NodePart, Opened};
 use shoal_links::Links;
 use shoal_model::floating::{AddressOrders, AddressReport, Fitness};
 use shoal_network::NodePlane;
 use shoal_node_server::{KnownManagers, check_caller};
+use shoal_processes::{RepairPace, deleted::is_missing};
 use shoal_rpc::{
     Json,
     addresses_server::{Addresses, AddressesServer},
@@ -125,6 +128,7 @@ impl Holder {
     pub async fn run(self: Arc<Self>, contact: Box<dyn Fn() -> Contact + Send + Sync>) {
         let mut in_session_since = Instant::now();
         let mut heard = self.heard.subscribe();
+        let mut pace = RepairPace::default();
         loop {
             let (mut held, contact) = (self.held.lock().await, contact());
             if contact != Contact::Session {
@@ -135,6 +139,13 @@ impl Holder {
             }
             self.tend(&mut held).await;
             let is_idle = held.orders == AddressOrders::default();
+            if !is_idle
+                && is_missing(&self.file)
+                && pace.admits(Instant::now())
+                && self.save(&held.orders)
+            {
+                repairs::record(Repaired::File, &self.file.to_string_lossy(), "it was missing");
+            }
             // Orders arrive under the same lock, so none are missed.
             heard.mark_unchanged();
             drop(held);
@@ -153,15 +164,22 @@ impl Holder {
         self.heard.borrow().map_or(Duration::MAX, |time| time.elapsed())
     }
 
+    /// Returns whether the file was written.
+    fn save(&self, orders: &AddressOrders) -> bool {
+        let json = serde_json::to_vec(orders).unwrap_or_default();
+        let written = replace_file(&self.file, &json, Durability::ProcessEnd);
+        if let Err(error) = &written {
+            tracing::warn!(%error, "floating addresses will not be kept after this daemon exits");
+        }
+        written.is_ok()
+    }
+
     /// Returns whether the orders are new.
     async fn adopt(&self, held: &mut Held, orders: AddressOrders) -> bool {
         if held.orders == orders {
             return false;
         }
-        let json = serde_json::to_vec(&orders).unwrap_or_default();
-        if let Err(error) = replace_file(&self.file, &json, Durability::ProcessEnd) {
-            tracing::warn!(%error, "floating addresses will not be kept after this daemon exits");
-        }
+        self.save(&orders);
         let is_ours = |address: IpAddr| orders.hold.iter().any(|one| one.address == address);
         held.handovers.retain(|address, task| !task.is_finished() && !is_ours(*address));
         for former in held.orders.hold.iter().filter(|former| !is_ours(former.address)) {
