@@ -3,6 +3,7 @@
 mod api_sockets;
 mod background;
 mod engine;
+mod lost_files;
 mod node;
 mod serving;
 
@@ -58,7 +59,11 @@ pub(crate) async fn run(arguments: DaemonArguments, reload: Reload) -> Result<()
     serving::start_maintenance(&arguments, reload, &ctx, &node, &mut background);
     let listeners = serving::open_api(&arguments, &ctx, &node, &background, &mut sockets);
     notify_systemd();
-    let served = serve_each(listeners, ctx, boxed(shutdown_signal()?)).await;
+    let restoring = lost_files::watch(&arguments, &mut sockets.files, ctx.runtime.clone());
+    let served = tokio::select! {
+        served = serve_each(listeners, ctx, boxed(shutdown_signal()?)) => served,
+        never = restoring => match never {},
+    };
 
     serving::shut_down(&arguments, tasks, &node, &mut background, sockets).await;
     Ok(served?)

@@ -21,12 +21,24 @@ pub(crate) fn claim(data_root: &Path, exec_root: &Path, group: Option<u32>) -> R
     }
     let lock = crate::daemon::lock(data_root)?;
     for root in [data_root, exec_root] {
-        let group = group.filter(|_| exec_root.starts_with(root)).unwrap_or(0);
-        chown(root, None, Some(group))
-            .and_then(|()| fs::set_permissions(root, fs::Permissions::from_mode(MODE)))
-            .with_context(|| format!("protect {}", root.display()))?;
+        protect(root, group.filter(|_| exec_root.starts_with(root)))?;
     }
     Ok(lock)
+}
+
+/// Creates the run-time root again if it was deleted.
+pub(crate) fn restore(exec_root: &Path, group: Option<u32>) -> Result<()> {
+    if exec_root.exists() {
+        return Ok(());
+    }
+    fs::create_dir_all(exec_root).with_context(|| format!("create {}", exec_root.display()))?;
+    protect(exec_root, group)
+}
+
+fn protect(root: &Path, group: Option<u32>) -> Result<()> {
+    chown(root, None, Some(group.unwrap_or(0)))
+        .and_then(|()| fs::set_permissions(root, fs::Permissions::from_mode(MODE)))
+        .with_context(|| format!("protect {}", root.display()))
 }
 
 #[cfg(test)]

@@ -7,7 +7,10 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
-use tokio::net::{TcpListener, UnixListener, UnixStream};
+use tokio::{
+    net::{TcpListener, UnixListener, UnixStream},
+    sync::watch,
+};
 
 /// Default socket of Shoal's command line.
 pub(crate) const DEFAULT_HOST: &str = "unix:///run/shoal/shoal.sock";
@@ -27,6 +30,9 @@ const ACCEPTS_CONNECTIONS: u32 = 1 << 16;
 pub(crate) struct SocketFile {
     path: PathBuf,
     identity: Identity,
+    group: Option<u32>,
+    /// The API accepts on the latest one.
+    listeners: watch::Sender<Arc<UnixListener>>,
 }
 
 /// Device, inode and time of the last change, as inode numbers are reused.
@@ -35,6 +41,18 @@ type Identity = (u64, u64, i64, i64);
 impl SocketFile {
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+
+    pub(crate) fn group(&self) -> Option<u32> {
+        self.group
+    }
+
+    /// Listens on a new socket, after the file was deleted. Open connections stay.
+    pub(crate) fn restore(&mut self) -> Result<()> {
+        let listener = bind(&self.path, self.group)?;
+        self.identity = identity(&self.path)?;
+        self.listeners.send_replace(Arc::new(listener));
+        Ok(())
     }
 }
 
@@ -130,7 +148,7 @@ pub(crate) async fn listen(
         Host::Unix(path) => {
             let listening = listen_at(&path, group).await;
             let (listener, file) = listening.with_context(|| format!("listen at {host}"))?;
-            return Ok((Listener::Unix(listener), Some(file)));
+            return Ok((listener, Some(file)));
         }
         Host::Tcp(address) => address,
     };
@@ -154,7 +172,7 @@ pub(crate) async fn listen(
     Ok((listener, None))
 }
 
-async fn listen_at(path: &Path, group: Option<u32>) -> Result<(UnixListener, SocketFile)> {
+async fn listen_at(path: &Path, group: Option<u32>) -> Result<(Listener, SocketFile)> {
     if is_served(path).await {
         bail!("another daemon listens there; stop it, or choose another --host");
     }
@@ -164,6 +182,12 @@ async fn listen_at(path: &Path, group: Option<u32>) -> Result<(UnixListener, Soc
         }
         _ => {}
     }
+    let (listeners, latest) = watch::channel(Arc::new(bind(path, group)?));
+    let file = SocketFile { path: path.to_owned(), identity: identity(path)?, group, listeners };
+    Ok((Listener::Replaceable(latest), file))
+}
+
+fn bind(path: &Path, group: Option<u32>) -> Result<UnixListener> {
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
     }
@@ -171,7 +195,7 @@ async fn listen_at(path: &Path, group: Option<u32>) -> Result<(UnixListener, Soc
     // The group before the mode: until then only root can connect.
     chown(path, None, group).with_context(|| format!("give {} to a group", path.display()))?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o660))?;
-    Ok((listener, SocketFile { path: path.to_owned(), identity: identity(path)? }))
+    Ok(listener)
 }
 
 fn identity(path: &Path) -> io::Result<Identity> {
@@ -315,6 +339,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_deleted_socket_is_restored_with_its_group() {
+        const GROUP: u32 = 4_711;
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("api.sock");
+        let (listener, mut file) = listen_at(&path, Some(GROUP)).await.unwrap();
+        file.restore().expect_err("an existing file may be another daemon's");
+        fs::remove_file(&path).unwrap();
+        file.restore().unwrap();
+        assert_eq!(fs::metadata(&path).unwrap().gid(), GROUP);
+
+        let Listener::Replaceable(latest) = listener else { panic!("it cannot be replaced") };
+        let latest = Arc::clone(&latest.borrow());
+        let _client = UnixStream::connect(&path).await.unwrap();
+        latest.accept().await.unwrap();
+        drop(file);
+        assert!(!path.exists());
+    }
+
+    #[tokio::test]
     async fn a_dead_socket_is_replaced_and_a_living_one_is_not() {
         let dir = std::env::temp_dir().join(format!("shoal-sockets-{}", std::process::id()));
         let path = dir.join("api.sock");
@@ -329,8 +372,8 @@ mod tests {
         assert!(path.exists(), "what another daemon listens at is not removed");
 
         // The other daemon is killed.
-        drop((listener, other));
-        std::mem::forget(left);
+        drop((listener, other, left));
+        drop(UnixListener::bind(&path).unwrap());
         assert!(path.exists() && !is_served(&path).await);
         let (_listener, file) = listen_at(&path, None).await.unwrap();
         drop(file);

@@ -62,6 +62,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(60);
 pub enum Listener {
     /// A unix socket.
     Unix(UnixListener),
+    /// A unix socket that the sender replaces when its file was deleted.
+    Replaceable(watch::Receiver<Arc<UnixListener>>),
     /// A TCP socket. Every client that reaches it controls the node.
     Tcp(TcpListener),
     /// A TCP socket with TLS.
@@ -72,7 +74,7 @@ impl Listener {
     /// Its address, if it is a TCP socket.
     pub fn tcp_addr(&self) -> Option<std::net::SocketAddr> {
         match self {
-            Listener::Unix(_) => None,
+            Listener::Unix(_) | Listener::Replaceable(_) => None,
             Listener::Tcp(listener) | Listener::Tls(listener, _) => listener.local_addr().ok(),
         }
     }
@@ -80,6 +82,17 @@ impl Listener {
     async fn accept(&self) -> io::Result<Socket> {
         match self {
             Listener::Unix(listener) => Ok(Socket::Unix(listener.accept().await?.0)),
+            Listener::Replaceable(listeners) => {
+                let mut listeners = listeners.clone();
+                loop {
+                    let listener = Arc::clone(&listeners.borrow_and_update());
+                    tokio::select! {
+                        biased;
+                        accepted = listener.accept() => return Ok(Socket::Unix(accepted?.0)),
+                        Ok(()) = listeners.changed() => {}
+                    }
+                }
+            }
             Listener::Tcp(listener) | Listener::Tls(listener, _) => {
                 let (socket, _) = listener.accept().await?;
                 if let Err(e) = socket.set_nodelay(true) {
@@ -94,7 +107,7 @@ impl Listener {
     pub(crate) fn tls(&self) -> Option<Arc<ServerTls>> {
         match self {
             Listener::Tls(_, tls) => Some(Arc::clone(tls)),
-            Listener::Unix(_) | Listener::Tcp(_) => None,
+            Listener::Unix(_) | Listener::Replaceable(_) | Listener::Tcp(_) => None,
         }
     }
 }

@@ -34,7 +34,7 @@ pub(super) async fn start_tasks(
     }
     let scrape = metrics::serve(arguments.metrics_addr, Arc::clone(&node.membership)).await;
     if let Some(pidfile) = &arguments.pidfile
-        && let Err(error) = fs::write(pidfile, format!("{}\n", std::process::id()))
+        && let Err(error) = super::lost_files::write_pidfile(pidfile)
     {
         // A full disk does not keep the daemon from starting.
         tracing::warn!(%error, "cannot write {}", pidfile.display());
