@@ -2,6 +2,7 @@
 use crate::record::Record;
 use shoal_agent::{Farewell, Pulse, SessionConfig};
 use shoal_identity::CertificateDir;
+use shoal_network::{NET_SOCKET, NodePlane};
 use std::{path::Path, time::Duration};
 use tokio::{
     process::Command,
@@ -18,7 +19,8 @@ const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Heartbeats for the time until the agent runs. There are none after a reboot: the tasks are gone,
 /// and must not wait for a slow start.
 pub(crate) fn early_pulse(data_root: &Path, exec_root: &Path) -> Option<Pulse> {
-    exec_root.join("net.sock").exists().then(|| saved_session(data_root))?.map(Pulse::start)
+    let has_run = exec_root.join(NET_SOCKET).exists() || NodePlane::exists_in(exec_root);
+    has_run.then(|| saved_session(data_root))?.map(Pulse::start)
 }
 
 /// Why the daemon ends. A locked manager cannot speak once it has ended, so it does not leave the

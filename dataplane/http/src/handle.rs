@@ -7,8 +7,13 @@ use crate::{
 };
 use link::Link;
 use parking_lot::Mutex;
-use shoal_common::{Backoff, boxed, tick};
+use shoal_common::{
+    Backoff, boxed,
+    repairs::{self, Repaired},
+    tick,
+};
 use shoal_judge::{Report, Verdicts};
+use shoal_processes::{Hang, RepairPace, deleted};
 use shoal_routes::{Backends, Caller, Entries, Mesh, MeshService, ServiceTasks, Traffic};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -112,6 +117,15 @@ pub struct Proxy {
 }
 
 impl Launch {
+    fn record_loss(&self, error: &io::Error) {
+        let name = if self.is_mesh { "the mesh proxy" } else { "the ingress proxy" };
+        let cause = match error.get_ref().and_then(|cause| cause.downcast_ref::<Hang>()) {
+            Some(hang) => hang.to_string(),
+            None => "it had exited".to_owned(),
+        };
+        repairs::record(Repaired::Process, name, &cause);
+    }
+
     fn all_arguments(&self) -> io::Result<Vec<OsString>> {
         let config = serde_json::to_string(&Config {
             netns: self.netns.clone(),
@@ -266,7 +280,7 @@ impl Proxy {
     #[boxed]
     pub async fn finish(&self) {
         for socket in [&self.launch.socket, &first_socket(&self.launch.socket)] {
-            if let Some(mut link) = Link::connect(socket).await {
+            if let Some(mut link) = Link::find(socket).await {
                 link.finish().await;
                 self.former.lock().push(link);
             }
@@ -323,7 +337,7 @@ impl Proxy {
     pub async fn stop(&self) {
         let mut all = std::mem::take(&mut *self.former.lock());
         for socket in [&self.launch.socket, &first_socket(&self.launch.socket)] {
-            all.extend(Link::connect(socket).await);
+            all.extend(Link::find(socket).await);
             let _ = fs::remove_file(socket);
         }
         let exits: Vec<_> = all.iter().map(|link| link.process.terminate()).collect();
@@ -354,12 +368,15 @@ impl Proxy {
             }
         };
         let (mut not_before, mut outdated) = (Instant::now(), None);
+        let mut pace = RepairPace::default();
+        self.restore_socket(&mut link, &mut pace).await;
         self.collect(collectors).await;
         loop {
             if !link.is_in(self.launch.netns.as_deref()) {
                 link.process.terminate().await;
                 return Err(io::Error::other("its network namespace has been replaced"));
             }
+            self.restore_socket(&mut link, &mut pace).await;
             let state = wanted.borrow_and_update().clone();
             let is_whole =
                 state.mesh.is_some() || (state.entries.is_some() && state.backends.is_some());
@@ -377,6 +394,7 @@ impl Proxy {
             let mut status = match status {
                 Ok(status) => status,
                 Err(error) => {
+                    self.launch.record_loss(&error);
                     link.process.kill().await;
                     return Err(io::Error::other(format!("its process was lost: {error}")));
                 }
@@ -389,6 +407,19 @@ impl Proxy {
                 () = tick(PING) => {}
                 () = link.process.ended() => {}
             }
+        }
+    }
+
+    /// Gives the process a new control socket if the file was deleted. Metrics, callers and a
+    /// successor need it.
+    async fn restore_socket(&self, link: &mut Link, pace: &mut RepairPace) {
+        let socket = &self.launch.socket;
+        if !deleted::is_missing(socket) || !pace.admits(Instant::now().into_std()) {
+            return;
+        }
+        match link.restore_socket(socket).await {
+            Ok(()) => repairs::record(Repaired::File, &socket.to_string_lossy(), "it was deleted"),
+            Err(error) => tracing::warn!(%error, "cannot restore the HTTP proxy's socket"),
         }
     }
 
@@ -415,7 +446,13 @@ impl Proxy {
                 Some(old)
             }
             (None, Some(new)) => fs::rename(first, socket).ok().map(|()| new),
-            (found, None) => found,
+            (Some(found), None) => Some(found),
+            (None, None) => {
+                let found = Link::connect_deleted(socket).await?;
+                // A daemon that ended while it restored the socket has left an unused file.
+                let _ = fs::remove_file(socket);
+                Some(found)
+            }
         }
     }
 

@@ -28,7 +28,7 @@ use callers::Callers;
 use health::Checks;
 use keeper::Keeper;
 use listeners::Listeners;
-use shoal_processes::{Channel, descriptors, log::remote};
+use shoal_processes::{Channel, ControlSocket, deleted, descriptors, log::remote};
 use snapshot::{Builder, Snapshot};
 use std::{
     cell::{Cell, RefCell},
@@ -41,7 +41,7 @@ use std::{
 };
 use tokio::{
     io::AsyncReadExt,
-    net::{UnixListener, UnixStream, unix::pipe},
+    net::{UnixStream, unix::pipe},
     runtime::{self, LocalOptions},
     signal::unix::{SignalKind, signal},
     sync::{Mutex, Notify, Semaphore, mpsc, oneshot},
@@ -113,8 +113,13 @@ fn run(config: &str, mut tuning: Tuning) -> Result<(), StartError> {
     let runtime = runtime.map_err(to("start a runtime"))?;
     let inherited = runtime.block_on(listeners::inherit(&config.socket));
     let inherited = inherited.map_err(to("take the listeners over"))?;
-    let control = confinement::listen_for_root(&protocol::first_socket(&config.socket));
-    let control = control.map_err(to("open the control socket"))?;
+    let control = {
+        let _context = runtime.enter();
+        let path = protocol::first_socket(&config.socket);
+        confinement::listen_for_root(&path)
+            .and_then(|listener| ControlSocket::listen(listener, deleted::hold(&path)?))
+            .map_err(to("open the control socket"))?
+    };
     let (mut log, mut roots) = (None, rustls::RootCertStore::empty());
     if !config.is_mesh {
         log = Some(AccessLog::open(&config.access_log).map_err(to("open the access log"))?);
@@ -162,6 +167,8 @@ fn run(config: &str, mut tuning: Tuning) -> Result<(), StartError> {
         idle_reports: Idleness::default(),
         idle_pings: Idleness::default(),
         has_verdicts: Cell::new(false),
+        new_control: Cell::new(None),
+        has_new_control: Notify::new(),
         workers,
         builder: Mutex::new(Some(builder)),
         snapshot: RefCell::new(snapshot),
@@ -191,12 +198,15 @@ struct Process {
     idle_pings: Idleness,
     /// Whether the judge's last request had any.
     has_verdicts: Cell<bool>,
+    /// The replacement for a control socket whose file was deleted.
+    new_control: Cell<Option<ControlSocket>>,
+    has_new_control: Notify,
 }
 
 impl Process {
     async fn run(
         self: Rc<Self>,
-        control: std::os::unix::net::UnixListener,
+        mut control: ControlSocket,
         keeper: Option<&Keeper>,
     ) -> io::Result<()> {
         if let Some(keeper) = keeper {
@@ -209,16 +219,22 @@ impl Process {
         }
         let this = self.clone();
         spawn_local(async move { this.tidy().await });
-        let control = UnixListener::from_std(control)?;
         let mut terminated = signal(SignalKind::terminate())?;
         let obey = async {
             // Its daemon may have ended, or given it up, before it had a socket.
-            let Ok(Ok((first, _))) = timeout(UNWANTED, control.accept()).await else { return };
+            let Ok(Ok(first)) = timeout(UNWANTED, control.accept()).await else { return };
             spawn_local(self.clone().obey(first));
             loop {
-                match control.accept().await {
-                    Ok((stream, _)) => drop(spawn_local(self.clone().obey(stream))),
-                    Err(_) => sleep(PAUSE).await,
+                tokio::select! {
+                    accepted = control.accept() => match accepted {
+                        Ok(stream) => drop(spawn_local(self.clone().obey(stream))),
+                        Err(_) => sleep(PAUSE).await,
+                    },
+                    () = self.has_new_control.notified() => {
+                        if let Some(new) = self.new_control.take() {
+                            control = new;
+                        }
+                    }
                 }
             }
         };
@@ -306,6 +322,12 @@ impl Process {
                     let ports;
                     (ports, sockets) = self.listeners.borrow().sockets().into_iter().unzip();
                     Reply::Listeners(ports)
+                }
+                Ok(Request::Listen) => {
+                    channel.send(&Reply::SendSocket).await?;
+                    self.new_control.set(Some(ControlSocket::receive(channel.stream()).await?));
+                    self.has_new_control.notify_one();
+                    continue;
                 }
                 Ok(Request::Finish) => {
                     self.finish();

@@ -58,6 +58,9 @@ pub(crate) enum Request {
     LogFilter(Option<String>),
     /// Replaces the verdicts. The reply has the outcomes since the last such request.
     Judge(Verdicts),
+    /// Replaces the control socket, whose file was deleted. A [`shoal_processes::NewSocket`] follows
+    /// the reply.
+    Listen,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -73,6 +76,7 @@ pub(crate) enum Reply {
     Traffic(Traffic),
     Listeners(Vec<u16>),
     Finishing,
+    SendSocket,
     LogFilter(String),
     Outcomes(Vec<Report>),
     Refused(String),

@@ -4,7 +4,7 @@ use crate::protocol::{MAX_FRAME, NetStatus, NetTable, PeerReport, Reply, Request
 use crate::status_update::StatusUpdate;
 use shoal_common::boxed;
 use shoal_dns::{NameLookups, ServiceLookups};
-use shoal_processes::{Channel, Process, descriptors};
+use shoal_processes::{Channel, NewSocket, Process, deleted, descriptors};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -70,7 +70,25 @@ impl NetClient {
     /// Connects to the process that listens at `socket`.
     #[boxed]
     pub async fn connect(socket: &Path) -> Result<NetClient, NetClientError> {
-        let stream = UnixStream::connect(socket).await?;
+        NetClient::over(UnixStream::connect(socket).await?)
+    }
+
+    /// Connects to a process whose `socket` was deleted. That takes milliseconds.
+    #[boxed]
+    pub async fn connect_deleted(socket: &Path) -> Option<NetClient> {
+        NetClient::over(deleted::connect(socket).await?).ok()
+    }
+
+    /// Connects to the process, if one runs, even if its `socket` was deleted.
+    #[boxed]
+    pub async fn find(socket: &Path) -> Option<NetClient> {
+        match NetClient::connect(socket).await {
+            Ok(client) => Some(client),
+            Err(_) => NetClient::connect_deleted(socket).await,
+        }
+    }
+
+    fn over(stream: UnixStream) -> Result<NetClient, NetClientError> {
         let process = Process::of_peer(&stream)?;
         let channel = Channel::new(stream, MAX_FRAME);
         Ok(NetClient { channel, process, sent: None, unanswered: 0, has_last_update: false })
@@ -255,6 +273,19 @@ impl NetClient {
             return Err(NetClientError::Protocol);
         };
         Ok(descriptors::send(self.channel.stream(), &[stream.as_fd()]).await?)
+    }
+
+    /// Makes the process listen at `socket` again, after the file was deleted. After an error other
+    /// than [`NetClientError::Refused`], the connection may be out of step.
+    #[boxed]
+    pub async fn restore_socket(&mut self, socket: &Path) -> Result<(), NetClientError> {
+        let new = NewSocket::bind(socket)?;
+        let Reply::Done = self.ask(Request::Listen).await? else {
+            return Err(NetClientError::Protocol);
+        };
+        new.send(self.channel.stream()).await?;
+        // The process listens before it reads the next request.
+        self.ping(ANSWER_TIMEOUT).await
     }
 
     /// Stops the process, because the node leaves the cluster. Returns when the process has ended

@@ -30,7 +30,7 @@ mod wireguard;
 pub use cipher::CipherChoice;
 pub use client::{NetClient, NetClientError};
 pub use engine::EngineChoice;
-pub use process::{NetArguments, NetError, run};
+pub use process::{LOCK_FILE, NetArguments, NetError, run};
 pub use protocol::{NetEndpoint, NetPeer, NetStatus, NetTable, PeerPaths, PeerReport};
 pub use resolvers::host_resolvers;
 pub use shoal_dns::{DomainResolver, LOOKUP_BOUNDS, LookupCounts, ServiceLookups};

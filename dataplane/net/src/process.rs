@@ -3,6 +3,7 @@
 //! All state is behind one lock, which is held while a table is applied, so tables are applied one
 //! by one.
 mod confinement;
+mod files;
 mod key;
 mod requests;
 mod table;
@@ -17,17 +18,14 @@ use crate::{
     resolvers,
     wireguard::{self, Socket},
 };
-use rustix::{
-    fs::{FlockOperation, flock},
-    net::listen as listen_again,
-};
+use files::RuntimeFiles;
 use shoal_common::{spawn, tick};
 use shoal_dns::{DomainResolver, Forwarder, NameServerState};
 use shoal_links::Links;
 use shoal_overlay::{EngineConfig, Offload, PrivateKey};
+use shoal_processes::{ControlSocket, deleted};
 use std::{
-    fs::{self, File, OpenOptions},
-    io,
+    fs, io,
     net::SocketAddr,
     os::{
         fd::AsFd as _,
@@ -38,16 +36,15 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 use tokio::{
-    net::{UnixListener, UnixStream},
+    net::UnixStream,
     sync::{Mutex, Notify, mpsc, watch},
 };
 use way_back::WayBack;
 use zeroize::Zeroizing;
 
-/// Connections that may wait to be accepted; the standard library's value.
-const BACKLOG: i32 = 128;
+pub use files::LOCK_FILE;
 
-/// How often the engine and the host's resolvers are checked.
+/// How often the engine, the host's resolvers and the process's files are checked.
 const LIFE_CHECK: Duration = Duration::from_secs(1);
 
 /// Arguments of the process.
@@ -154,6 +151,8 @@ pub(crate) struct Process {
     stop: Notify,
     /// Receives connections of processes that want to take over.
     handovers: mpsc::Sender<UnixStream>,
+    /// Receives replacements for a control socket whose file was deleted.
+    control_sockets: mpsc::Sender<ControlSocket>,
     way_back: WayBack,
 }
 
@@ -221,12 +220,14 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
             (engine, lock, NameServers::with_sockets(sockets), Some((listener, stream)))
         }
         None => {
-            let lock = lock(&arguments.runtime)?;
+            let lock = files::lock(&arguments.runtime)?;
             let engine = AnyEngine::start(arguments.engine, config)?;
             (engine, lock, NameServers::default(), None)
         }
     };
     let (handovers, mut handover_requests) = mpsc::channel(1);
+    let (control_sockets, mut new_control_sockets) = mpsc::channel(1);
+    let mut files = RuntimeFiles::new(&arguments.runtime, lock);
     let process = Arc::new(Process {
         accepts_aes: arguments.cipher.allows_aes() && engine.knows_aes(),
         engine,
@@ -242,6 +243,7 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
         peer_changes,
         stop: Notify::new(),
         handovers,
+        control_sockets,
         way_back: WayBack::new(),
     });
     process.resume(arguments.mtu).await?;
@@ -250,14 +252,13 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
             handover::take_over(&process, stream)
                 .await
                 .map_err(|source| NetError::Handover(source.into()))?;
-            // Clients read the listener's process id (unix(7), SO_PEERCRED): from now on this
-            // process's.
-            listen_again(&listener, BACKLOG).map_err(|e| at(&arguments.socket)(e.into()))?;
             listener
         }
         None => listen(&arguments.socket).map_err(at(&arguments.socket))?,
     };
-    let listener = UnixListener::from_std(listener).map_err(at(&arguments.socket))?;
+    let mut listener = deleted::hold(&arguments.socket)
+        .and_then(|file| ControlSocket::listen(listener, file))
+        .map_err(at(&arguments.socket))?;
     let mut tools = process.serve_tools();
     // Without Landlock, loading the eBPF objects has parsed the kernel's BTF.
     shoal_lb::trim_heap();
@@ -276,11 +277,13 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
                 if let Ok(mut state) = process.state.try_lock() {
                     process.follow_host(&mut state);
                     process.save(&mut state);
+                    files.restore(&process, &mut state);
                 }
             }
+            Some(new) = new_control_sockets.recv() => listener = new,
             Some(stream) = handover_requests.recv() => {
                 tools.iter_mut().for_each(Socket::step_aside);
-                let own = [lock.as_fd(), listener.as_fd()];
+                let own = [files.lock.as_fd(), listener.as_fd()];
                 let Err(error) = handover::hand_over(&process, own, stream).await else {
                     process.engine.close_lanes();
                     return Ok(());
@@ -294,7 +297,7 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
                 tools.iter_mut().for_each(Socket::come_back);
             }
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => drop(spawn(requests::serve(Arc::clone(&process), stream))),
+                Ok(stream) => drop(spawn(requests::serve(Arc::clone(&process), stream))),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept on the control socket");
                     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -320,16 +323,6 @@ fn name_servers(forwarder: Forwarder, bpf_root: Option<&Path>) -> NameServerStat
         }
         None => names,
     }
-}
-
-/// Allows one process for each directory. The lock ends with the process.
-fn lock(dir: &Path) -> Result<File, NetError> {
-    let path = dir.join("lock");
-    let open = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
-    let file = open.map_err(|source| NetError::File { path, source })?;
-    flock(&file, FlockOperation::NonBlockingLockExclusive)
-        .map_err(|_| NetError::Running(dir.to_owned()))?;
-    Ok(file)
 }
 
 fn listen(socket: &Path) -> io::Result<Listener> {

@@ -248,6 +248,9 @@ pub(crate) enum Request {
     HandOver,
     /// Passes a connection from the control port. Its descriptor follows the reply.
     AdoptStream,
+    /// Replaces the control socket, whose file was deleted. A [`shoal_processes::NewSocket`] follows
+    /// the reply.
+    Listen,
     /// Asks for the totals of DNS lookups.
     Lookups,
     /// Asks for the names that these tasks have looked up since the last such request.

@@ -55,6 +55,8 @@ pub const NET: Profile = Profile {
             ENTER_NETWORK,
             Any("open openat fstat stat lstat newfstatat statx fstatfs access faccessat"),
             Any("rename renameat renameat2 unlink unlinkat"),
+            // To replace a lock that a cleaner has deleted.
+            Any("flock"),
             // To limit the size of its log.
             Any("ftruncate"),
             Any("timerfd_create timerfd_settime recvmmsg sendmmsg uname"),

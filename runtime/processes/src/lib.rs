@@ -14,7 +14,7 @@ mod start;
 
 pub use channel::Channel;
 pub use control_socket::{ControlSocket, NewSocket};
-pub use hang::{HangDetector, unless_hung};
+pub use hang::{Hang, HangDetector, Patience, stays_stopped, unless_hung};
 pub use pace::RepairPace;
 pub use process::Process;
 pub use start::{Exit, StartLimit, Starting, Startup, spawn_detached};

@@ -1,17 +1,23 @@
 //! Starts the `shoal net` process, adopts a running one, and restarts it when it ends. A running
-//! process of another version is replaced without interrupting traffic.
+//! process of another version is replaced without interrupting traffic, and one whose socket was deleted
+//! gets a new socket.
 use futures_util::{FutureExt as _, future::BoxFuture};
-use shoal_common::tick;
-use shoal_net::{NetClient, NetClientError, NetTable, StatusUpdate};
+use shoal_common::{
+    chain,
+    repairs::{self, Repaired},
+    tick, unless_missing,
+};
+use shoal_net::{LOCK_FILE, NetClient, NetClientError, NetTable, StatusUpdate};
 use shoal_processes::{
-    Exit, HangDetector, Process, StartLimit, Starting, Startup, log::remote, unless_hung,
+    Exit, Hang, HangDetector, Patience, Process, RepairPace, StartLimit, Starting, Startup,
+    deleted, log::remote, unless_hung,
 };
 use std::{
     ffi::OsString,
-    io,
+    fs, io,
     path::{Path, PathBuf},
     process::Command,
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tokio::{sync::Mutex, time::sleep};
 
@@ -32,9 +38,14 @@ const MAX_TIMEOUTS: u32 = 3;
 
 /// How often the process is pinged. A working process answers at once, unless it gets no CPU time.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// The process is killed if it hangs for so many seconds. Meanwhile it forwards no packets and
-/// answers no DNS queries.
-const HANG_SECONDS: u32 = 5;
+/// A process that hangs is killed, because it forwards no packets and answers no DNS queries. A
+/// large table can keep it from answering for seconds.
+const PING_PATIENCE: Patience = Patience::Working(Duration::from_secs(5));
+/// The same for a new connection. During a handover, the process accepts none.
+const FIRST_PING_PATIENCE: Patience = Patience::Waiting(Duration::from_secs(5));
+
+/// The process in the record of repairs.
+const NAME: &str = "shoal net";
 
 /// Flag with the run-time directory of the process.
 pub(crate) const RUNTIME: &str = "--runtime";
@@ -59,6 +70,10 @@ pub(crate) struct NetSupervisor {
     client: Mutex<Option<NetClient>>,
     /// Requests that timed out since the last answer.
     timeouts: parking_lot::Mutex<HangDetector>,
+    /// Locked while the socket is restored. It refuses connections for a moment then.
+    restoring: Mutex<RepairPace>,
+    /// The last process whose loss was recorded. Pings and requests both notice a loss.
+    last_lost: parking_lot::Mutex<Option<u32>>,
 }
 
 impl NetSupervisor {
@@ -67,6 +82,8 @@ impl NetSupervisor {
             command,
             client: Mutex::new(None),
             timeouts: HangDetector::new(MAX_TIMEOUTS).into(),
+            restoring: Mutex::default(),
+            last_lost: parking_lot::Mutex::default(),
         }
     }
 
@@ -130,23 +147,100 @@ impl NetSupervisor {
             if !timeouts.handle_timeout(client.process().pid()) {
                 return;
             }
-            kill(client.process());
+            self.kill(client.process(), Hang::Unresponsive);
         }
         *timeouts = HangDetector::new(MAX_TIMEOUTS);
     }
 
-    /// Pings the process and kills it when it hangs. The next request starts another. Never
-    /// returns.
+    /// Pings the process, kills it when it hangs, and restores its socket. The next request starts
+    /// another process. Never returns.
     pub(crate) async fn watch(&self) {
         loop {
-            // A process that replaces another answers only when the replacement is complete.
-            if let Ok(mut client) = self.connect().await
-                && ping(&mut client).await.is_ok()
-                && hangs(&mut client).await
+            if let Some(mut client) = self.reach().await
+                && let Some(hang) = self.ping_until_lost(&mut client).await
             {
-                kill(client.process());
+                self.kill(client.process(), hang);
             }
             sleep(PING_INTERVAL).await;
+        }
+    }
+
+    /// Pings the process until it hangs, or the connection ends (`None`).
+    async fn ping_until_lost(&self, client: &mut NetClient) -> Option<Hang> {
+        match ping(client, FIRST_PING_PATIENCE).await {
+            Ok(answer) => answer.ok()?,
+            Err(Hang::Stopped) => return Some(Hang::Stopped),
+            // A process that replaces another answers only when the replacement is complete.
+            Err(Hang::Unresponsive) => return None,
+        }
+        loop {
+            if deleted::is_missing(&self.command.socket) {
+                let mut pace = self.restoring.lock().await;
+                if pace.admits(Instant::now()) {
+                    self.restore_socket(client).await;
+                }
+            }
+            tick(PING_INTERVAL).await;
+            match ping(client, PING_PATIENCE).await {
+                Ok(answer) => answer.ok()?,
+                Err(hang) => return Some(hang),
+            }
+        }
+    }
+
+    /// A connection to the process, even if its socket was deleted. The socket is missing then.
+    async fn reach(&self) -> Option<NetClient> {
+        let _restoring = self.restoring.lock().await;
+        if let Ok(client) = self.connect().await {
+            return Some(client);
+        }
+        let client = NetClient::connect_deleted(&self.command.socket).await?;
+        // A daemon that ended while it restored the socket has left a file on which nobody listens.
+        if let Err(error) = unless_missing(fs::remove_file(&self.command.socket)) {
+            tracing::warn!(%error, "cannot remove an unused socket of the shoal net process");
+        }
+        Some(client)
+    }
+
+    /// The caller has locked [`Self::restoring`].
+    async fn restore_socket(&self, client: &mut NetClient) {
+        let socket = &self.command.socket;
+        if !deleted::is_missing(socket) {
+            return;
+        }
+        match client.restore_socket(socket).await {
+            Ok(()) => {
+                repairs::record(Repaired::File, &socket.to_string_lossy(), "it was deleted");
+            }
+            Err(error) => {
+                tracing::warn!("cannot restore the socket of shoal net: {}", chain(&error));
+            }
+        }
+    }
+
+    /// Ends a process that has lost its lock and cannot be reached, as one of an earlier version
+    /// after a cleaning. A second process would not get its port.
+    async fn end_unreachable(&self) -> io::Result<()> {
+        let Some(directory) = value(&self.command.program, RUNTIME) else { return Ok(()) };
+        for holder in lost_lock_holders(Path::new(directory))? {
+            // It may just have ended by itself.
+            let Ok(process) = Process::open(holder.pid) else { continue };
+            self.record_loss(process.pid(), "its socket was deleted");
+            process.kill().await;
+        }
+        Ok(())
+    }
+
+    fn kill(&self, process: &Process, hang: Hang) {
+        match process.start_kill() {
+            Ok(()) => self.record_loss(process.pid(), &hang.to_string()),
+            Err(error) => tracing::error!(%error, "cannot kill the shoal net process, which hangs"),
+        }
+    }
+
+    fn record_loss(&self, pid: u32, cause: &str) {
+        if self.last_lost.lock().replace(pid) != Some(pid) {
+            repairs::record(Repaired::Process, NAME, cause);
         }
     }
 
@@ -159,7 +253,7 @@ impl NetSupervisor {
     pub(crate) async fn stop(&self) {
         let mut client = self.client.lock().await;
         if client.is_none() {
-            *client = NetClient::connect(&self.command.socket).await.ok();
+            *client = NetClient::find(&self.command.socket).await;
         }
         if let Some(mut client) = client.take()
             && let Err(error) = client.stop().await
@@ -194,7 +288,13 @@ impl NetSupervisor {
                         old
                     }
                 },
-                None => self.start(false).await?,
+                None => {
+                    if let Some(pid) = lost {
+                        self.record_loss(pid, "it had exited");
+                    }
+                    self.end_unreachable().await?;
+                    self.start(false).await?
+                }
             });
             remote::share_filter(&self.command.socket).await;
         }
@@ -204,11 +304,16 @@ impl NetSupervisor {
     /// A connection to the running process, if there is one. A process that does not answer is
     /// killed first.
     async fn find(&self, mut lost: Option<u32>) -> Option<NetClient> {
-        if let Ok(mut client) = NetClient::connect(&self.command.socket).await {
-            match ping(&mut client).await {
-                Ok(()) => return Some(client),
-                Err(NetClientError::Timeout) => kill(client.process()),
-                Err(_) => {} // it has just ended
+        if let Some(mut client) = self.reach().await {
+            match ping(&mut client, FIRST_PING_PATIENCE).await {
+                Ok(Ok(())) => {
+                    // A successor needs the socket for its handover.
+                    let _restoring = self.restoring.lock().await;
+                    self.restore_socket(&mut client).await;
+                    return Some(client);
+                }
+                Ok(Err(_)) => {} // it has just ended
+                Err(hang) => self.kill(client.process(), hang),
             }
             lost = Some(client.process().pid());
         }
@@ -244,28 +349,21 @@ impl NetSupervisor {
     }
 }
 
-/// Pings the process until it ends (`false`) or hangs (`true`).
-async fn hangs(client: &mut NetClient) -> bool {
-    loop {
-        match ping(client).await {
-            Ok(()) => tick(PING_INTERVAL).await,
-            Err(error) => return matches!(error, NetClientError::Timeout),
-        }
-    }
-}
-
 /// Sends one ping, and waits for as long as the process does not hang. A late answer counts.
-async fn ping(client: &mut NetClient) -> Result<(), NetClientError> {
-    let pid = client.process().pid();
-    let answer = unless_hung(pid, HANG_SECONDS, client.ping(Duration::MAX)).await;
-    answer.ok_or(NetClientError::Timeout)?
+async fn ping(
+    client: &mut NetClient,
+    patience: Patience,
+) -> Result<Result<(), NetClientError>, Hang> {
+    unless_hung(client.process().pid(), patience, client.ping(Duration::MAX)).await
 }
 
-fn kill(process: &Process) {
-    tracing::error!(pid = process.pid(), "the shoal net process hangs and is killed");
-    if let Err(error) = process.start_kill() {
-        tracing::error!(%error, "cannot kill the shoal net process");
+/// The processes with this run-time directory whose lock was deleted.
+pub(crate) fn lost_lock_holders(directory: &Path) -> io::Result<Vec<deleted::HeldFile>> {
+    let lock = directory.join(LOCK_FILE);
+    if !directory.exists() || !deleted::is_missing(&lock) {
+        return Ok(Vec::new());
     }
+    deleted::holders(&lock, RUNTIME)
 }
 
 /// Waits until a killed process has released its device and lock, which its successor needs. Gives
@@ -313,7 +411,7 @@ mod tests {
     use shoal_net::NetStatus;
     use shoal_test_support::{timing, until};
     use std::{
-        env, fs,
+        env,
         io::{Read, Write},
         os::unix::{net::UnixListener, process::parent_id},
         thread,
@@ -388,8 +486,8 @@ mod tests {
             found = watched => found,
         };
         assert_ne!(second, first);
-        // Without the pings it would take 15 s: the request's timeout and the first response's.
-        timing::at_most(after, Duration::from_secs(10), "replacing the process");
+        // Without the pings it would take longer than the request's timeout.
+        timing::at_most(after, Duration::from_secs(5), "replacing the process");
 
         freeze(second).await;
         let third = NetSupervisor::new(command.clone()).status_update().await.unwrap().status.pid;

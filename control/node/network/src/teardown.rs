@@ -22,7 +22,7 @@ use tokio::task::block_in_place;
 /// The first part that cannot be removed. The parts after it stay, too.
 #[boxed]
 pub async fn tear_down(exec_root: &Path, bpf_root: &Path) -> Result<()> {
-    if let Ok(mut client) = NetClient::connect(&exec_root.join(NET_SOCKET)).await
+    if let Some(mut client) = NetClient::find(&exec_root.join(NET_SOCKET)).await
         && let Err(error) = client.stop().await
     {
         tracing::warn!(%error, "the shoal net process does not stop and is killed");

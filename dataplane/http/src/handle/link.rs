@@ -2,7 +2,8 @@
 use super::{Launch, State, Status};
 use crate::protocol::{Change, MAX_MESSAGE, Reply, Request, first_socket};
 use shoal_processes::{
-    Channel, Exit, Process, StartLimit, Starting, Startup, descriptors, log, unless_hung,
+    Channel, Exit, NewSocket, Patience, Process, StartLimit, Starting, Startup, deleted,
+    descriptors, log, unless_hung,
 };
 use std::{
     io,
@@ -16,10 +17,10 @@ use std::{
 };
 use tokio::net::UnixStream;
 
-/// A process hangs if it gives no answer for so many seconds.
-const HANG_SECONDS: u32 = 10;
+/// How long a process may work on a request. One that does nothing hangs much sooner.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// The same for a change, which may have thousands of keys.
-const CHANGE_SECONDS: u32 = 30;
+const CHANGE_LIMIT: Duration = Duration::from_secs(30);
 /// How long a new process may take to respond on its control socket.
 const START_LIMIT: StartLimit = StartLimit::Time(Duration::from_secs(20));
 const START_PAUSE: Duration = Duration::from_millis(5);
@@ -37,7 +38,23 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) async fn connect(socket: &Path) -> Option<Link> {
-        let stream = UnixStream::connect(socket).await.ok()?;
+        Link::over(UnixStream::connect(socket).await.ok()?)
+    }
+
+    /// Connects to a process whose `socket` was deleted. That takes milliseconds.
+    pub(super) async fn connect_deleted(socket: &Path) -> Option<Link> {
+        Link::over(deleted::connect(socket).await?)
+    }
+
+    /// Connects to the process, if one runs, even if its `socket` was deleted.
+    pub(super) async fn find(socket: &Path) -> Option<Link> {
+        match Link::connect(socket).await {
+            Some(link) => Some(link),
+            None => Link::connect_deleted(socket).await,
+        }
+    }
+
+    fn over(stream: UnixStream) -> Option<Link> {
         Some(Link {
             process: Process::of_peer(&stream).ok()?,
             channel: Channel::new(stream, MAX_MESSAGE),
@@ -154,7 +171,13 @@ impl Link {
         if std::mem::replace(&mut self.is_broken, true) {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
-        let is_change = matches!(request, Request::Apply { entries: Some(_), .. });
+        let patience = match request {
+            Request::Apply { entries: Some(_), .. } => Some(Patience::Working(CHANGE_LIMIT)),
+            // This response is always late, and looking at the process would cost an idle node CPU
+            // time. The wait ends when the process is killed.
+            Request::Traffic => None,
+            _ => Some(Patience::Working(ANSWER_LIMIT)),
+        };
         let channel = &mut self.channel;
         let reply = async {
             channel.send(request).await?;
@@ -164,11 +187,27 @@ impl Link {
             }
             io::Result::Ok(channel.receive::<Reply>().await??)
         };
-        let seconds = if is_change { CHANGE_SECONDS } else { HANG_SECONDS };
-        let reply = unless_hung(self.process.pid(), seconds, reply).await;
-        let reply = reply.ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "it hangs"))?;
+        let reply = match patience {
+            Some(patience) => unless_hung(self.process.pid(), patience, reply)
+                .await
+                .map_err(|hang| io::Error::new(io::ErrorKind::TimedOut, hang))?,
+            None => reply.await,
+        };
         self.is_broken = reply.is_err();
         reply
+    }
+
+    /// Makes the process listen at `socket` again, after the file was deleted.
+    pub(super) async fn restore_socket(&mut self, socket: &Path) -> io::Result<()> {
+        let new = NewSocket::bind(socket)?;
+        let Reply::SendSocket = self.ask(&Request::Listen).await? else {
+            return Err(io::Error::other("the process runs an older version of Shoal"));
+        };
+        self.is_broken = true;
+        new.send(self.channel.stream()).await?;
+        self.is_broken = false;
+        // The process listens before it reads the next request.
+        self.ask(&Request::LogFilter(None)).await.map(drop)
     }
 
     /// The process accepts no more connections after this.

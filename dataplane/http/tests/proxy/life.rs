@@ -148,6 +148,23 @@ async fn a_process_that_dies_or_hangs_is_replaced_with_the_present_state() {
 }
 
 #[tokio::test]
+async fn a_deleted_control_socket_is_restored_also_by_the_next_daemon() {
+    let task = Task::new().await;
+    let mut f = Fixture::new(&[&task]).await;
+    let pid = f.listening().await;
+    let mut kept = Client::one(f.at).await;
+    for restarts in [false, true, true] {
+        fs::remove_file(&f.launch.socket).unwrap();
+        if restarts {
+            f.restart_daemon().await;
+        }
+        until("the socket", async || f.proxy.metrics().await.is_some()).await;
+        assert_eq!(f.listening().await, pid);
+        assert_eq!(kept.ask("GET app/", &[]).await.status, 200);
+    }
+}
+
+#[tokio::test]
 async fn listeners_follow_the_settings_and_a_port_in_use_is_named_until_it_is_free() {
     let mut f = Fixture::new(&[]).await;
     let taken = std::net::TcpListener::bind((f.at.ip(), 18090)).unwrap();

@@ -8,10 +8,11 @@ use crate::{
 use shoal_overlay::{
     Cipher, EARLIER_LAG, Obstacle, PathKind, decode_public_key, encode_public_key,
 };
-use shoal_processes::{Channel, log::remote};
+use shoal_processes::{Channel, ControlSocket, log::remote};
 use std::{
     cell::LazyCell,
     collections::{BTreeSet, HashMap},
+    io,
     net::Ipv4Addr,
     sync::Arc,
     time::Duration,
@@ -94,6 +95,10 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                 Some(streams) => return crate::streams::adopt(&streams, channel).await,
                 None => (Reply::Refused("the kernel's WireGuard cannot use TLS".into()), false),
             },
+            Ok(Request::Listen) => match process.replace_control_socket(&mut channel).await {
+                Ok(()) => continue,
+                Err(error) => return tracing::warn!(%error, "cannot take a new control socket"),
+            },
             Ok(Request::LogFilter(new)) => {
                 (Reply::LogFilter(remote::respond(new.as_deref())), false)
             }
@@ -110,6 +115,12 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
 }
 
 impl Process {
+    async fn replace_control_socket(&self, channel: &mut Channel) -> io::Result<()> {
+        channel.send(&Reply::Done).await?;
+        let socket = ControlSocket::receive(channel.stream()).await?;
+        self.control_sockets.send(socket).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
     /// Whether an earlier version may take over now. If not, prepares that.
     fn admits_earlier_version(&self) -> bool {
         match &self.engine {

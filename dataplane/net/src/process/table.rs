@@ -298,6 +298,7 @@ mod tests {
             peer_changes: watch::channel(()).1,
             stop: Notify::new(),
             handovers: mpsc::channel(1).0,
+            control_sockets: mpsc::channel(1).0,
             way_back: WayBack::new(),
         }
     }

@@ -29,7 +29,8 @@ fn while_starved<T: Send>(
                 socket.send_to(b"work", (address, 9)).unwrap();
             }
             kill_process(pid, Signal::STOP).unwrap();
-            thread::sleep(Duration::from_millis(900));
+            // Long enough to make its timers late, and too short to count as a hang.
+            thread::sleep(Duration::from_millis(550));
             kill_process(pid, Signal::CONT).unwrap();
             thread::sleep(Duration::from_millis(50));
         }
