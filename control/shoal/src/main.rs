@@ -115,6 +115,9 @@ fn main() -> ExitCode {
         Some("supervisor") => {
             return supervisor::run(Cli::command).map_or_else(|e| fail(&e), |()| ExitCode::SUCCESS);
         }
+        Some("watchdog") => {
+            return supervisor::watchdog::run().map_or_else(|e| fail(&e), |()| ExitCode::SUCCESS);
+        }
         Some("http") if args.next().is_some_and(|word| word == "serve") => {
             logging::start_in_child();
             return shoal_http::serve(&args.last().unwrap_or_default().to_string_lossy());

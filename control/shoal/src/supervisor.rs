@@ -5,9 +5,11 @@
 //! waiting ─────────────────▶ standing in ───────────────────────────▶ (ends)
 //! ```
 //! It waits by reading a pipe of its daemon ([`keeper`]). Standing in, it restarts `shoal net` and the
-//! proxies, and applies the leader's tables. Like a daemon it may be killed at any moment.
+//! proxies, and applies the leader's tables. Like a daemon it may be killed at any moment: its daemon
+//! replaces it while it waits, and a [`watchdog`] after that.
 pub(crate) mod keeper;
 mod turn;
+pub(crate) mod watchdog;
 
 pub(crate) use turn::end;
 
@@ -22,9 +24,21 @@ use shoal_common::{Backoff, RepeatedErrors, spawn_blocking};
 use shoal_floating_addresses::{Contact, Holder};
 use shoal_identity::{CallBackBroker, CertificateDir, Dialer};
 use shoal_network::{ClusterSettings, NodePlane, OwnNetworks};
-use std::{env, ffi::OsString, io, process, sync::Arc, thread, time::Duration};
+use std::{
+    env,
+    ffi::OsString,
+    fs::File,
+    io,
+    os::fd::AsFd as _,
+    path::PathBuf,
+    process::{self, Command},
+    sync::Arc,
+    thread,
+    time::Duration,
+};
 use tokio::{task::JoinSet, time::timeout};
 use turn::{Stamp, Turn};
+use watchdog::Partner;
 
 /// A daemon that is restarted at once needs nobody in between.
 const DELAY: Duration = Duration::from_millis(500);
@@ -34,24 +48,66 @@ const MAX_RETRY: Duration = Duration::from_secs(8);
 /// Time to prepare the load balancer for a daemon of an earlier version, which does not wait.
 const LAST_STEP: Duration = Duration::from_millis(50);
 
-/// What the daemon writes into the pipe.
-#[derive(Serialize, Deserialize)]
+/// The first argument of the process, and its name in the record of repairs.
+const SUPERVISOR: &str = "supervisor";
+const NAME: &str = "shoal supervisor";
+
+/// What a supervisor or a watchdog reads from its standard input first.
+#[derive(Clone, Serialize, Deserialize)]
 struct Orders {
     /// With the settings of its file as flags. That file may have been edited since.
     command_line: Vec<OsString>,
     /// The data root's lock as that daemon has written it.
     lock: Stamp,
+    data_root: PathBuf,
+    exec_root: PathBuf,
+    /// Whether standard input is a socket to the other one of the two, instead of the daemon's pipe.
+    from_partner: bool,
+}
+
+impl Orders {
+    /// Without a buffer, so that nothing after the orders is read.
+    fn read() -> Result<Orders> {
+        let input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+        Ok(Orders::deserialize(&mut serde_json::Deserializer::from_reader(input))?)
+    }
+
+    /// Whether no daemon or teardown has started since, and the node still has a data plane.
+    fn are_current(&self) -> bool {
+        Stamp::of_lock(&self.data_root) == self.lock && NodePlane::exists_in(&self.exec_root)
+    }
+
+    fn log(&self) -> PathBuf {
+        self.exec_root.join("supervisor.log")
+    }
+}
+
+/// This program in another role. Its file may have been replaced by an upgrade.
+fn own_program(role: &str) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg(role);
+    command
 }
 
 /// `command` is the whole program's. It is built late, so that waiting takes little memory.
 pub(crate) fn run(command: fn() -> clap::Command) -> Result<()> {
-    let orders: Orders = serde_json::from_str(&io::read_to_string(io::stdin())?)?;
-    let arguments = Configuration::of_flags(command(), orders.command_line)?;
+    let orders = Orders::read()?;
+    if !orders.from_partner {
+        // The pipe ends with the daemon.
+        io::copy(&mut io::stdin(), &mut io::sink())?;
+    }
     // The daemon may have removed the data plane just before it exited.
-    if !NodePlane::exists_in(&arguments.exec_root) {
+    if !orders.are_current() {
         return Ok(());
     }
-    thread::sleep(DELAY);
+    let watchdog = if orders.from_partner {
+        Partner::parent()
+    } else {
+        let watchdog = Partner::start(watchdog::WATCHDOG, &orders);
+        thread::sleep(DELAY);
+        watchdog
+    };
+    let arguments = Configuration::of_flags(command(), orders.command_line.clone())?;
     let Some(turn) = Turn::take(&arguments.data_root, &arguments.exec_root, orders.lock)? else {
         return Ok(());
     };
@@ -63,10 +119,13 @@ pub(crate) fn run(command: fn() -> clap::Command) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    runtime.block_on(stand_in(&arguments, turn))
+    runtime.block_on(async {
+        shoal_common::spawn(watchdog::respond(watchdog, orders));
+        stand_in(&arguments, turn).await
+    })
 }
 
-async fn stand_in(arguments: &DaemonArguments, turn: Turn) -> Result<()> {
+async fn stand_in(arguments: &DaemonArguments, mut turn: Turn) -> Result<()> {
     let firewall = installation::host_firewall(arguments.host_firewall, &arguments.data_root);
     let plane = Arc::new(NodePlane::new(daemon::plane_config(arguments, firewall)?));
     let (handed_over, runtime) = (Arc::clone(&plane), tokio::runtime::Handle::current());

@@ -300,6 +300,10 @@ fn a_policy_holds_with_the_proxy_and_without_it_and_the_proxy_outlives_its_daemo
         assert!(Command::new("kill").args([signal, pid]).status().unwrap().success())
     };
     node.stop_daemon().unwrap();
+    // It would replace the stopped supervisor.
+    let watchdog = wait_for("a watchdog", patiently(), || node.pid_of("watchdog"));
+    let watchdog = watchdog.unwrap().to_string();
+    kill("-STOP", &watchdog);
     kill("-STOP", &supervisor);
     kill("-KILL", &pid);
     // Without a daemon there is no `docker exec`.
@@ -321,6 +325,7 @@ fn a_policy_holds_with_the_proxy_and_without_it_and_the_proxy_outlives_its_daemo
     assert!(whole.len() == 1 && whole[0].starts_with("api-"), "{whole:?}");
     assert_eq!(from(&reader), ["PermissionError"]);
     kill("-CONT", &supervisor);
+    kill("-CONT", &watchdog);
     wait_for("the supervisor's proxy", patiently(), || {
         let tasks = from(&web);
         ensure!(tasks.len() == 2 && tasks.iter().all(|task| task.starts_with("api-")), "{tasks:?}");

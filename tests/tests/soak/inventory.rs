@@ -66,7 +66,7 @@ pub(crate) fn processes(node: &Node) -> anyhow::Result<Vec<(u32, &'static str)>>
     let role = |pid: u32| {
         let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
         let word = line.split('\0').nth(1)?;
-        let roles = ["daemon", "net", "http", "supervisor", "shim"];
+        let roles = ["daemon", "net", "http", "supervisor", "watchdog", "shim"];
         Some((pid, roles.into_iter().find(|role| *role == word).unwrap_or("other")))
     };
     Ok(node.processes()?.into_iter().filter_map(role).collect())
