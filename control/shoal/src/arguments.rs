@@ -201,7 +201,7 @@ pub(crate) struct DaemonArguments {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub(crate) host_firewall_egress: Option<bool>,
-    /// Let containers reach link-local addresses, such as a cloud's metadata service. Default: true
+    /// Let containers reach link-local addresses and the clouds' metadata services. Default: true
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub(crate) allow_link_local: Option<bool>,

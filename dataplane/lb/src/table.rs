@@ -100,8 +100,10 @@ pub struct MasqueradeSettings {
     pub ipsec: Vec<(Subnet, bool)>,
     /// The host's addresses that packets for a gateway are sent to; one for each family.
     pub behind_gateways: Vec<IpAddr>,
-    /// Whether containers are kept from link-local addresses.
+    /// Whether containers are kept from link-local addresses and metadata services.
     pub forbids_link_local: bool,
+    /// The host's resolvers, whose port 53 stays open in spite of that.
+    pub resolvers: Vec<IpAddr>,
     /// Whether the host's firewall decides about connections to published ports.
     pub asks_firewall: bool,
     /// Whether it decides about containers' outgoing flows.

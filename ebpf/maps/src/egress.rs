@@ -16,7 +16,7 @@ pub const MAX_SOURCES: u32 = 16_384;
 pub const IPSEC: u32 = 0;
 /// The network in map `CALLERS` to which containers are attached whose packets may not leave the cluster.
 pub const INTERNAL: &str = "internal";
-/// Flag in [`Masquerade::flags`]: containers do not reach link-local addresses.
+/// Flag in [`Masquerade::flags`]: containers reach neither link-local addresses nor metadata services.
 pub const NO_LINK_LOCAL: u32 = 1;
 /// Flag in [`Masquerade::flags`]: the host's firewall decides about connections to published ports.
 pub const ASK_FIREWALL: u32 = 2;

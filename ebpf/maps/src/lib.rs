@@ -29,6 +29,7 @@ mod flow;
 mod hash;
 mod label;
 pub mod lane;
+mod metadata;
 mod names;
 pub mod plain;
 mod policy;
@@ -82,6 +83,7 @@ pub use flow::{
 };
 pub use hash::{client_hash, flow_hash, mix};
 pub use label::{LABEL_V4, LABEL_V6, LABELLED_V4, LABELLED_V6, Label, LabelV4, LabelV6, label_key};
+pub use metadata::{RESOLVER_PORT, RESOLVERS, is_link_local_or_metadata};
 pub use names::{
     DNSSEC_OK, MAX_ANSWER_RECORDS, MAX_ANSWERED_NAME, MAX_NAME_ANSWERS, NameAnswer, NameKey,
     OPT_FLAGS, OPT_LENGTH, lower_case,

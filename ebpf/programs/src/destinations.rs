@@ -4,7 +4,7 @@
 //! ```text
 //! the container has no policy ─> it leaves
 //! its service is watched ─> recorded, and it leaves
-//! a name server has told it the address, which is not the host's or link-local ─> it leaves
+//! a name server has told it the address, which is not the host's, link-local or metadata ─> it leaves
 //! a listed prefix has the address ─> it leaves
 //! else ─> refused
 //! ```
@@ -15,7 +15,7 @@ use aya_ebpf::{
 use shoal_maps::{
     ANY_PORT, Address, ClientBits, ClientKey, DropReason, EgressPolicy, Endpoint, EventHook,
     EventVerdict, MAX_ALLOWED_PREFIXES, MAX_CALLERS, MAX_RESOLVED, RESOLVED_LIFETIME, Resolved,
-    ResolvedKey, SeenKey, SeenKind, prefix_list,
+    ResolvedKey, SeenKey, SeenKind, is_link_local_or_metadata, prefix_list,
 };
 
 use crate::{
@@ -92,7 +92,7 @@ extern "C" fn shoal_check_destination(
     }
     keys.resolved.service = policy.service;
     // Whoever owns a listed name could point it at the host, or at a cloud's metadata.
-    let by_name = to_host == 0 && !egress::is_link_local(&keys.resolved.address);
+    let by_name = to_host == 0 && !is_link_local_or_metadata(&keys.resolved.address);
     if policy.watches != 0 {
         record(keys, by_name);
         return ALLOWED;

@@ -14,7 +14,7 @@
 use aya_ebpf::{bindings::TC_ACT_UNSPEC, programs::TcContext};
 use shoal_maps::{
     Address, DropReason, EGRESS, Endpoint, EventHook, Flow, FlowAction, HOST_ROUTE, HOST_TASK,
-    Masquerade, NO_ENDPOINT, NO_LINK_LOCAL, OUTBOUND, state_flags,
+    Masquerade, NO_ENDPOINT, OUTBOUND, state_flags,
 };
 
 use crate::{
@@ -24,7 +24,7 @@ use crate::{
     flows::{self, Entry},
     fragments, host, icmp,
     maps::{MASQUERADE, found},
-    masquerade_ports,
+    masquerade_ports, metadata,
     packet::{ICMP_CHECKSUM, Packet, TCP},
     ping, ports,
     rewrite::{self, End},
@@ -265,9 +265,7 @@ fn exit_by_route(
     if !is_forwarded(&packet.destination) || route::needs_ipsec(&packet.destination) {
         return Err(DropReason::Unroutable.into());
     }
-    if is_link_local(&packet.destination) && masquerade()?.flags & NO_LINK_LOCAL != 0 {
-        return Err(DropReason::Internal.into());
-    }
+    metadata::check(packet)?;
     match known {
         Some(flow) if packet.protocol == TCP && !packet.opens() => {
             if !route::is_local(&flow.address) {
@@ -451,12 +449,6 @@ pub(crate) fn is_forwarded(address: &Address) -> bool {
         let is_link_local = a[0] == 0xfe && a[1] >> 6 == 2;
         !(a[0] == 0 && a[1] == 0 || a[0] == 0xff || is_link_local)
     }
-}
-
-/// RFC 3927.
-#[inline(always)]
-pub(crate) fn is_link_local(address: &Address) -> bool {
-    address.is_v4() && address.0[12] == 169 && address.0[13] == 254
 }
 
 #[inline(always)]

@@ -59,6 +59,7 @@ mod icmp;
 mod load;
 mod maps;
 mod masquerade_ports;
+mod metadata;
 mod mss;
 mod no_endpoint;
 mod opaque;

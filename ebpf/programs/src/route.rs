@@ -8,7 +8,7 @@ use aya_ebpf::{
 };
 use shoal_maps::{
     Address, DropReason, EgressInterface, EgressInterfaceKey, GATEWAY, HAS_IPSEC, IPSEC,
-    LOCAL_ROUTE, LOOPBACK_IFINDEX, source_key, stub_bit, stub_index,
+    LOCAL_ROUTE, LOOPBACK_IFINDEX, RESOLVERS, source_key, stub_bit, stub_index,
 };
 
 use crate::{
@@ -229,6 +229,17 @@ pub(crate) fn is_beyond(packet: &Packet<'_>, ifindex: u32) -> bool {
     // SAFETY: a key is its prefix length followed by its 20 bytes.
     let key = unsafe { &*key.as_ptr().cast::<lpm_trie::Key<[u8; 20]>>() };
     SOURCES.get(key).is_some_and(|value| value.halves()[1] == 0)
+}
+
+/// Whether the daemon has listed the address as one of the host's resolvers.
+#[inline(always)]
+pub(crate) fn is_resolver(address: &Address) -> bool {
+    // Built from words, as in `is_beyond`.
+    let [a, b, c, d] = words(address, true);
+    let key = [32 + 128, RESOLVERS, a, b, c, d];
+    // SAFETY: a key is its prefix length followed by its 20 bytes.
+    let key = unsafe { &*key.as_ptr().cast::<lpm_trie::Key<[u8; 20]>>() };
+    SOURCES.get(key).is_some()
 }
 
 /// Makes the host's route for a reply the current one. Returns whether it leads out of the host.

@@ -4,7 +4,7 @@ use crate::{LbTable, MasqueradeSettings, Subnet};
 use shoal_maps::{
     ASK_FIREWALL, ASK_FIREWALL_EGRESS, Address, EgressInterface, EgressInterfaceKey, GATEWAY,
     HAS_IPSEC, IPSEC, LOCAL_ROUTE, MAX_EGRESS_INTERFACES, MAX_SOURCES, Masquerade, NO_LINK_LOCAL,
-    id, stub_bit, stub_index, subnet_id,
+    RESOLVERS, id, is_link_local_or_metadata, stub_bit, stub_index, subnet_id,
 };
 use std::{
     collections::BTreeSet,
@@ -60,8 +60,11 @@ fn add_masquerade(c: &mut Contents, settings: &MasqueradeSettings) {
     });
     let sources = settings.sources.iter();
     let sources = sources.map(|s| ((s.ifindex, prefix(&s.destination)), s.address.into()));
+    let resolvers = settings.resolvers.iter().map(|resolver| Address::from(*resolver));
+    let resolvers = resolvers.filter(is_link_local_or_metadata);
+    let resolvers = resolvers.map(|resolver| ((RESOLVERS, (128, resolver)), exempt));
     // Half of the map, so that old and new entries fit at once.
-    c.sources = ipsec.chain(sources).take(MAX_SOURCES as usize / 2).collect();
+    c.sources = ipsec.chain(resolvers).chain(sources).take(MAX_SOURCES as usize / 2).collect();
     let host = |v4| {
         let found = settings.behind_gateways.iter().find(|address| address.is_ipv4() == v4);
         found.map_or(Address::NONE, |address| (*address).into())

@@ -9,9 +9,8 @@ use super::{
 use shoal_labels::{ALLOW_TO, WATCH};
 use shoal_maps::{
     ANY_PORT, Address, AllowedKey, ClientKey, DropReason, Endpoint, MAX_SEEN_OF_SERVICE,
-    RESOLVED_LIFETIME, ResolvedKey, SeenKey, SeenKind, prefix_list,
+    RESOLVED_LIFETIME, ResolvedKey, SeenKey, SeenKind, is_link_local_or_metadata, prefix_list,
 };
-use std::net::IpAddr;
 
 /// Minimum interval between two writes of an entry's end, ns.
 const TOUCH_INTERVAL: u64 = 60_000_000_000;
@@ -28,8 +27,9 @@ impl Run<'_> {
         let (to, address) = (packet.destination, ip(packet.destination));
         let Some(policy) = policy.filter(|_| to_host || is_forwarded(to)) else { return Ok(()) };
         let wanted = if packet.ports { packet.destination_port } else { ANY_PORT };
-        let is_link_local = matches!(address, IpAddr::V4(v4) if v4.is_link_local());
-        let (by_name, service) = (!to_host && !is_link_local, policy.service);
+        let is_metadata = is_link_local_or_metadata(&to);
+        let by_name = !to_host && !is_metadata;
+        let service = policy.service;
         let owner = self.context.names.of_service(service);
         if policy.watches != 0 {
             self.record_destination(service, to, wanted, by_name);
@@ -52,7 +52,9 @@ impl Run<'_> {
         let answered = self.memory.destinations.resolved.get(&ResolvedKey::of_name(service, to));
         let cause = match answered {
             _ if to_host => "it is this host, which cannot be allowed by name",
-            _ if is_link_local => "it is link-local, which cannot be allowed by name",
+            _ if is_metadata => {
+                "it is link-local or a metadata service, which cannot be allowed by name"
+            }
             Some(answer) if answer.until > self.context.now => {
                 "its name is listed with other ports"
             }

@@ -10,7 +10,8 @@ use super::{
 };
 use shoal_maps::{
     ASK_FIREWALL_EGRESS, Address, DropReason, Endpoint, Flow, FlowAction, FlowKey, HOST_TASK,
-    HOST_VETH_MACS, NO_LINK_LOCAL, OUTBOUND, is_masqueraded_by_address, state_flags,
+    HOST_VETH_MACS, NO_LINK_LOCAL, OUTBOUND, RESOLVER_PORT, RESOLVERS, is_link_local_or_metadata,
+    is_masqueraded_by_address, state_flags,
 };
 use std::net::IpAddr;
 
@@ -196,10 +197,7 @@ impl Run<'_> {
             return no_route();
         }
         self.check_ipsec(packet.destination)?;
-        let is_link_local = matches!(destination, IpAddr::V4(v4) if v4.is_link_local());
-        if is_link_local && self.contents.masquerade.flags & NO_LINK_LOCAL != 0 {
-            return dropped(DropReason::Internal, "the daemon has --allow-link-local=false");
-        }
+        self.check_metadata(packet)?;
         let kept = known.filter(|_| packet.protocol == TCP && !packet.opens());
         if kept.is_some_and(|flow| !self.is_local(flow.address)) {
             let why = "the node has lost the connection's address";
@@ -215,6 +213,22 @@ impl Run<'_> {
             return no_route();
         }
         Ok(Exit::By(kept.map_or(route.source.into(), |flow| flow.address), route.ifindex))
+    }
+
+    /// Refuses link-local addresses and metadata services, if the operator wants that.
+    fn check_metadata(&mut self, packet: &Packet) -> Result<(), Refusal> {
+        if self.contents.masquerade.flags & NO_LINK_LOCAL == 0
+            || !is_link_local_or_metadata(&packet.destination)
+        {
+            return Ok(());
+        }
+        if packet.destination_port == RESOLVER_PORT
+            && self.contents.sources.contains_key(&(RESOLVERS, (128, packet.destination)))
+        {
+            self.step("DNS to a resolver of the host, which --allow-link-local=false admits");
+            return Ok(());
+        }
+        dropped(DropReason::Internal, "the daemon has --allow-link-local=false")
     }
 
     /// Sends out a packet of a known flow.

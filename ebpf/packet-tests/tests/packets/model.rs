@@ -104,6 +104,26 @@ fn protocols_without_ports_are_modelled() {
     });
 }
 
+/// No random packet has such a destination. A container's packets are test runs, and are not sent.
+#[test]
+fn forbidden_addresses_are_modelled() {
+    isolated(|| {
+        let mut kernel = Kernel::new();
+        let mut comparison = Comparison::new(&mut kernel, &plain_table());
+        for (address, port, leaves) in [
+            (table::RESOLVER, 53, true),
+            (table::RESOLVER, 80, false),
+            ([169, 254, 77, 8], 53, false),
+            ([100, 100, 100, 200], 80, false),
+            ([100, 100, 100, 100], 80, true),
+        ] {
+            let sent = Frame::udp((Family::V4.app(2), 4_000), (address.into(), port));
+            let trace = comparison.bytes(Port::ContainerA, &sent.ethernet()).unwrap().unwrap();
+            assert_eq!(trace.verdict == Verdict::Uplink, leaves, "{:?}", trace.steps);
+        }
+    });
+}
+
 fn plain_table() -> RandomTable {
     let plain = Options {
         has_destinations: false,

@@ -1,7 +1,7 @@
 //! Containers' packets follow the host's routes, rules and addresses.
 use std::net::IpAddr;
 
-use shoal_maps::{DropReason, NO_LINK_LOCAL};
+use shoal_maps::{DropReason, NO_LINK_LOCAL, RESOLVERS};
 use shoal_packet_tests::{
     ACK, Bench, Family, Frame, Kind, RST, add_address, in_both_families, ip, isolated,
 };
@@ -171,5 +171,62 @@ fn link_local_addresses_are_reached_unless_that_is_forbidden() {
         assert_eq!(bench.run(&sent).redirected().source.ip(), f.outside(1));
         bench.tables.change_masquerade(|masquerade| masquerade.flags = NO_LINK_LOCAL);
         bench.expect_refusal(&sent, DropReason::Internal);
+    });
+}
+
+/// A test run hands the packet to the program alone, so nothing is sent to these addresses.
+#[test]
+fn metadata_services_are_forbidden_with_link_local_addresses_and_their_neighbours_are_not() {
+    let of_v4 = [
+        ("169.254.169.254", "169.255.169.254"),
+        ("100.100.100.200", "100.100.100.100"),
+        ("168.63.129.16", "168.63.129.17"),
+    ];
+    let of_v6 = [
+        ("fd00:ec2::254", "fd00:ec2::253"),
+        ("fd00:c1::a9fe:a9fe", "fd00:c2::a9fe:a9fe"),
+        ("fd20:ce::254", "fd20:ce:1::254"),
+        ("fd00:a9fe:a9fe::1", "fd00:a9fe:a9fe::2"),
+        ("fd00:42::42", "fd00:42::6464:64c8"),
+    ];
+    for (f, rows) in [(Family::V4, &of_v4[..]), (Family::V6, &of_v6)] {
+        isolated(|| {
+            let mut bench = bench(f, 100);
+            ip(&format!("route add default via {}", f.outside(254)));
+            let syn = |to: &str| Frame::syn((f.app(2), 4_000), (to.parse().unwrap(), 80), 1_380);
+            for (metadata, _) in rows {
+                assert_eq!(bench.run(&syn(metadata)).redirected().source.ip(), f.outside(1));
+            }
+            bench.tables.change_masquerade(|masquerade| masquerade.flags = NO_LINK_LOCAL);
+            for (metadata, neighbour) in rows {
+                bench.expect_refusal(&syn(metadata), DropReason::Internal);
+                assert_eq!(bench.run(&syn(neighbour)).redirected().source.ip(), f.outside(1));
+            }
+        });
+    }
+}
+
+#[test]
+fn a_forbidden_address_is_open_only_for_dns_and_only_if_it_is_the_hosts_resolver() {
+    isolated(|| {
+        let f = Family::V4;
+        let mut bench = bench(f, 100);
+        ip(&format!("route add default via {}", f.outside(254)));
+        let resolver = IpAddr::from([169, 254, 77, 7]);
+        let other = IpAddr::from([169, 254, 77, 8]);
+        bench.tables.change_masquerade(|masquerade| masquerade.flags = NO_LINK_LOCAL);
+        bench.tables.source(RESOLVERS, resolver, resolver);
+        let from = (f.app(2), 4_000);
+        for query in [Frame::udp(from, (resolver, 53)), Frame::syn(from, (resolver, 53), 1_380)] {
+            assert_eq!(bench.run(&query).redirected().source.ip(), f.outside(1));
+        }
+        // The second port is 53 in the other byte order.
+        for to in [(resolver, 80), (resolver, 13_568), (other, 53)] {
+            bench.expect_refusal(&Frame::syn(from, to, 1_380), DropReason::Internal);
+        }
+        bench.expect_refusal(
+            &Frame::syn((f.app(2), 53), (resolver, 80), 1_380),
+            DropReason::Internal,
+        );
     });
 }

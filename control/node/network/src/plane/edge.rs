@@ -1,5 +1,7 @@
 //! The operator's settings for the edge between containers and the host's network.
 use shoal_model::{FirewallBypass, FirewallHealth};
+use shoal_net::host_resolvers;
+use std::net::IpAddr;
 
 /// Settings for packets that enter or leave the cluster.
 #[derive(Clone, Copy, Debug, Default)]
@@ -12,6 +14,13 @@ pub struct EdgeConfig {
     pub firewall_egress: Option<bool>,
     /// Whether containers are kept from link-local addresses, such as a cloud's metadata service.
     pub forbids_link_local: bool,
+}
+
+impl EdgeConfig {
+    /// Reads the resolvers that containers may query although their addresses are forbidden.
+    pub(crate) fn exempt_resolvers(self) -> Vec<IpAddr> {
+        if self.forbids_link_local { host_resolvers() } else { Vec::new() }
+    }
 }
 
 /// Whether connections to published ports meet the host's firewall.

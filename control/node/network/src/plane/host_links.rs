@@ -134,6 +134,7 @@ impl Plane {
             local: routes.local.into_iter().collect(),
             behind_gateways,
             forbids_link_local: self.edge.forbids_link_local,
+            resolvers: self.edge.exempt_resolvers(),
             asks_firewall: false,
             asks_firewall_egress: false,
         };

@@ -14,6 +14,8 @@ pub(crate) const TASKS: std::ops::RangeInclusive<u8> = 2..=7;
 /// Nodes' host numbers in the ingress network; the first is this one.
 pub(crate) const NODES: [u8; 3] = [201, 202, 203];
 pub(crate) const FAMILIES: [Family; 2] = [Family::V4, Family::V6];
+/// The host's resolver, at a link-local address.
+pub(crate) const RESOLVER: [u8; 4] = [169, 254, 77, 7];
 
 /// An address in a network.
 pub(crate) fn address(family: Family, network: usize, host: u8) -> IpAddr {
@@ -161,6 +163,8 @@ impl RandomTable {
             egress_interfaces: uplinks
                 .chain(host_veth.map(|address| interface(HOST_VETH, address)))
                 .collect(),
+            forbids_link_local: true,
+            resolvers: vec![RESOLVER.into()],
             behind_gateways: FAMILIES.map(|family| family.outside(1)).to_vec(),
             ..MasqueradeSettings::default()
         }
