@@ -20,6 +20,16 @@ pub const fn flow_hash(client: &Address, from: [u8; 2], to: [u8; 2], protocol: u
     mix(client_hash(client) ^ ports)
 }
 
+/// Azure drops UDP datagrams from this port.
+const RESERVED_BY_AZURE: u16 = 65_330;
+
+/// The source port of a flow's outer UDP header: one of the dynamic range (RFC 6335, 6).
+#[inline(always)]
+pub const fn outer_source_port(hash: u16) -> u16 {
+    let port = 0xc000 | hash;
+    if port == RESERVED_BY_AZURE { port + 1 } else { port }
+}
+
 /// The finalizer of SplitMix64 (Steele, Lea, Flood, 2014): every bit depends on every other.
 #[inline(always)]
 pub const fn mix(x: u64) -> u64 {
@@ -27,4 +37,20 @@ pub const fn mix(x: u64) -> u64 {
     let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outer_source_port_is_any_dynamic_one_but_azures() {
+        for hash in 0..=u16::MAX {
+            let expected = match 49_152 + hash % 16_384 {
+                65_330 => 65_331,
+                port => port,
+            };
+            assert_eq!(outer_source_port(hash), expected);
+        }
+    }
 }

@@ -81,7 +81,7 @@ pub use flow::{
     Flow, FlowAction, FlowKey, FragmentPorts, UdpForward, UdpForwardKey, UdpReverse, UdpReverseKey,
     reverse_key,
 };
-pub use hash::{client_hash, flow_hash, mix};
+pub use hash::{client_hash, flow_hash, mix, outer_source_port};
 pub use label::{LABEL_V4, LABEL_V6, LABELLED_V4, LABELLED_V6, Label, LabelV4, LabelV6, label_key};
 pub use metadata::{RESOLVER_PORT, RESOLVERS, is_link_local_or_metadata};
 pub use names::{

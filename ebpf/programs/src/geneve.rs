@@ -13,7 +13,7 @@ use aya_ebpf::{
 };
 use shoal_maps::{
     Address, DropReason, GENEVE_PORT, LABELLED_V4, LABELLED_V6, Label, LabelV4, LabelV6,
-    NodeConfig, label_key, mix,
+    NodeConfig, label_key, mix, outer_source_port,
 };
 
 use crate::{
@@ -224,7 +224,7 @@ pub(crate) fn header_checksum(ip: &Ipv4) -> [u8; 2] {
 pub(crate) fn entropy(packet: &Packet<'_>) -> [u8; 2] {
     let port = |port| u64::from(u16::from_be_bytes(port));
     let ports = port(packet.source_port) + port(packet.destination_port);
-    (0xc000 | (mix(ports) as u16 & 0x3fff)).to_be_bytes()
+    outer_source_port(mix(ports) as u16).to_be_bytes()
 }
 
 /// Fields of the outer headers that concern the inner packet.

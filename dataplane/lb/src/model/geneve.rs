@@ -9,7 +9,7 @@ use super::{
     },
     run::Run,
 };
-use shoal_maps::{Address, DropReason, GENEVE_PORT};
+use shoal_maps::{Address, DropReason, GENEVE_PORT, outer_source_port};
 
 /// Geneve's header without options.
 const GENEVE_HEADER: usize = 8;
@@ -79,7 +79,7 @@ pub(crate) fn vni(packet: &Packet) -> Result<u32, Refusal> {
 /// flow and its answers.
 fn entropy(packet: &Packet) -> u16 {
     let ports = u64::from(port(packet.source_port)) + u64::from(port(packet.destination_port));
-    0xc000 | (mix(ports) as u16 & 0x3fff)
+    outer_source_port(mix(ports) as u16)
 }
 
 /// RFC 1071.

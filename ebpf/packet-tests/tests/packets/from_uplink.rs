@@ -221,3 +221,13 @@ fn a_task_without_an_address_of_the_clients_family_is_no_backend() {
         assert_eq!(bench.tables.dropped(DropReason::NoBackend), 1);
     });
 }
+
+#[test]
+fn the_outer_source_port_is_never_the_one_that_azure_drops() {
+    isolated(|| {
+        let f = Family::V4;
+        // Ports with the sum 39,932 hash to 65,330.
+        let sent = Frame::udp((f.outside(9), 39_932 - 8_053), (f.outside(1), 8_053));
+        assert_eq!(bench(f, &[8]).run(&sent).redirected().source.port(), 65_331);
+    });
+}

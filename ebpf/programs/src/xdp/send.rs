@@ -5,7 +5,7 @@ use aya_ebpf::{
     helpers::generated::{bpf_ktime_get_coarse_ns, bpf_xdp_adjust_head},
     programs::XdpContext,
 };
-use shoal_maps::{DropReason, GENEVE_PORT};
+use shoal_maps::{DropReason, GENEVE_PORT, outer_source_port};
 
 use crate::{
     Refusal,
@@ -25,8 +25,6 @@ const KIND: u32 = u32::from_ne_bytes([0x40, 0, 64, 17]);
 /// RFC 8926, 3.4: version, length of options, flags, EtherType of the inner packet.
 const INNER_V4: u32 = u32::from_ne_bytes([0, 0, 0x08, 0x00]);
 const INNER_V6: u32 = u32::from_ne_bytes([0, 0, 0x86, 0xdd]);
-/// First of the dynamic ports (RFC 6335, 6).
-const DYNAMIC: u16 = 0xc000;
 
 /// Encapsulates the packet and sends it out of the interface it came by.
 #[inline(always)]
@@ -55,7 +53,7 @@ pub(crate) fn to_node(
     let total = (length as u16).to_be();
     // The port differs between flows (RFC 8926, 3.3). Devices that balance by ports then keep each
     // flow together.
-    let source = (DYNAMIC | (hash >> 48) as u16 & !DYNAMIC).to_be();
+    let source = outer_source_port((hash >> 48) as u16).to_be();
     let inner = if packet.v6 { INNER_V6 } else { INNER_V4 };
     let macs = (&raw const to.next_hop.to) as usize;
     // SAFETY: the frame has room for these headers. The two MAC addresses follow each other in the
