@@ -130,7 +130,9 @@ impl Run<'_> {
     /// Refuses a client address that is invalid or belongs to the cluster.
     pub(crate) fn check_client(&self, client: Address) -> Result<(), Refusal> {
         let martian = match ip(client) {
-            std::net::IpAddr::V4(v4) => matches!(v4.octets()[0], 0 | 127 | 224..),
+            std::net::IpAddr::V4(v4) => {
+                matches!(v4.octets()[0], 0 | 127 | 224..240) || v4.is_broadcast()
+            }
             std::net::IpAddr::V6(v6) => {
                 v6.is_multicast() || v6.is_loopback() || v6.is_unspecified()
             }

@@ -231,3 +231,18 @@ fn the_outer_source_port_is_never_the_one_that_azure_drops() {
         assert_eq!(bench(f, &[8]).run(&sent).redirected().source.port(), 65_331);
     });
 }
+
+#[test]
+fn a_client_may_have_a_reserved_address_but_not_that_of_a_group() {
+    isolated(|| {
+        let f = Family::V4;
+        let mut bench = bench(f, &[7]);
+        let from = |client: [u8; 4]| Frame::udp((client.into(), 40_000), (f.outside(1), 8_053));
+        for client in [[223, 255, 255, 255], [240, 0, 0, 1], [255, 255, 255, 254]] {
+            assert_eq!(bench.run(&from(client)).redirected().destination.ip(), f.ingress(7));
+        }
+        for client in [[224, 0, 0, 1], [239, 255, 255, 255], [255; 4]] {
+            bench.expect_drop(&from(client), DropReason::SpoofedSource);
+        }
+    });
+}

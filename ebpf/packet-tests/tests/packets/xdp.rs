@@ -338,7 +338,7 @@ fn sources_that_are_no_host_addresses_are_spoofed() {
     isolated(|| {
         let f = Family::V4;
         let mut bench = XdpBench::new(f, &[8]);
-        for source in ["127.0.0.1", "224.0.0.1", "240.0.0.1", "255.255.255.255"] {
+        for source in ["127.0.0.1", "224.0.0.1", "239.255.255.255", "255.255.255.255"] {
             let source: IpAddr = source.parse().unwrap();
             let bytes = Frame::udp((source, 1), (f.outside(1), 53)).ethernet();
             bench.drops(&bytes, DropReason::SpoofedSource);
@@ -347,6 +347,10 @@ fn sources_that_are_no_host_addresses_are_spoofed() {
             let source: IpAddr = source.parse().unwrap();
             let bytes = Frame::udp((source, 1), (Family::V6.outside(1), 53)).ethernet();
             bench.drops(&bytes, DropReason::SpoofedSource);
+        }
+        for source in ["223.255.255.255", "240.0.0.1", "255.255.255.254"] {
+            let source: IpAddr = source.parse().unwrap();
+            bench.passes(&Frame::udp((source, 1), (f.outside(1), 53)).ethernet());
         }
         // A host without an address uses this one to request one by DHCP.
         let none: IpAddr = "0.0.0.0".parse().unwrap();

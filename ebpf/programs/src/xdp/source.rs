@@ -8,8 +8,8 @@ use crate::{
     wire::{Packet, address},
 };
 
-/// 127.0.0.0/8 is the host itself; from 224 on are multicast and reserved addresses (RFC 6890,
-/// 2.2.2; RFC 1122, 3.2.1.3). 0.0.0.0 is the source of DHCP requests (RFC 2131).
+/// 127.0.0.0/8 is the host itself; 224.0.0.0/4 is multicast (RFC 6890, 2.2.2; RFC 1122,
+/// 3.2.1.3). 0.0.0.0 is the source of DHCP requests (RFC 2131), and some clouds use 240.0.0.0/4.
 const LOOPBACK: u8 = 127;
 const GROUPS: u8 = 224;
 /// First byte of IPv6 multicast addresses (RFC 4291, 2.7).
@@ -23,8 +23,8 @@ pub(crate) fn check(packet: &Packet) -> Result<(), Refusal> {
     let impossible = if packet.v6 {
         packet.source[0].to_ne_bytes()[0] == GROUPS_V6 || packet.source == LOOPBACK_V6
     } else {
-        let first = packet.source[1].to_ne_bytes()[4];
-        first == LOOPBACK || first >= GROUPS
+        let [.., first, b, c, d] = packet.source[1].to_ne_bytes();
+        first == LOOPBACK || first & 0xf0 == GROUPS || first & b & c & d == u8::MAX
     };
     if impossible || (is_suspect(packet) && is_inside(packet)) {
         return Err(DropReason::SpoofedSource.into());
