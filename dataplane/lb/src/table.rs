@@ -90,6 +90,8 @@ pub struct MasqueradeSettings {
     /// Egress interfaces with their addresses, the host veth included. The most important ones come
     /// first, because only [`shoal_maps::MAX_EGRESS_INTERFACES`] are used.
     pub egress_interfaces: Vec<EgressInterfaceEntry>,
+    /// MTUs of the egress interfaces by their indexes, bytes. An interface without one has no limit.
+    pub mtus: BTreeMap<u32, u32>,
     /// Routes with another source address than their interface's, the most important first.
     pub sources: Vec<SourceEntry>,
     /// Destinations of the host's routes, by the index of their interface.

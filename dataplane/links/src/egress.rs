@@ -60,6 +60,15 @@ pub struct InterfaceAddress {
     pub address: IpAddr,
     /// Whether the interface has Ethernet headers.
     pub ethernet: bool,
+    /// The interface's MTU, bytes, if the kernel tells it.
+    pub mtu: Option<u32>,
+}
+
+fn mtu_of(link: &LinkMessage) -> Option<u32> {
+    link.attributes.iter().find_map(|attribute| match attribute {
+        LinkAttribute::Mtu(mtu) => Some(*mtu),
+        _ => None,
+    })
 }
 
 impl Links {
@@ -104,7 +113,13 @@ impl Links {
             let own = link.header.flags.contains(LinkFlags::Loopback)
                 || except.contains(&ifname.as_str());
             let ethernet = link.header.link_layer_type == LinkLayerType::Ether;
-            (!own).then_some(InterfaceAddress { ifname, ifindex, address, ethernet })
+            (!own).then_some(InterfaceAddress {
+                ifname,
+                ifindex,
+                address,
+                ethernet,
+                mtu: mtu_of(link),
+            })
         };
         Ok(best.into_iter().filter_map(source).collect())
     }
@@ -134,7 +149,7 @@ impl Links {
                 continue;
             };
             let ethernet = link.header.link_layer_type == LinkLayerType::Ether;
-            found.push(InterfaceAddress { ifname, ifindex, address, ethernet });
+            found.push(InterfaceAddress { ifname, ifindex, address, ethernet, mtu: mtu_of(&link) });
         }
         Ok(found)
     }

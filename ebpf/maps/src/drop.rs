@@ -30,7 +30,7 @@ pub enum DropReason {
     /// Not an error: a backend's refusal withheld from a client that used its VIP, because the
     /// connection is being tried at another backend.
     Retried = 10,
-    /// Does not fit the tunnel and may not be fragmented; its sender got an ICMP error with the MTU.
+    /// Does not fit the tunnel or the outgoing interface; its sender got an ICMP error with the MTU.
     TooBig = 11,
     /// The policy of the receiver's service does not allow the sender's service.
     Denied = 12,

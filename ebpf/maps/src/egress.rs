@@ -17,13 +17,13 @@ pub const IPSEC: u32 = 0;
 /// The network in map `CALLERS` to which containers are attached whose packets may not leave the cluster.
 pub const INTERNAL: &str = "internal";
 /// Flag in [`Masquerade::flags`]: containers reach neither link-local addresses nor metadata services.
-pub const NO_LINK_LOCAL: u32 = 1;
+pub const NO_LINK_LOCAL: u16 = 1;
 /// Flag in [`Masquerade::flags`]: the host's firewall decides about connections to published ports.
-pub const ASK_FIREWALL: u32 = 2;
+pub const ASK_FIREWALL: u16 = 2;
 /// Flag in [`Masquerade::flags`]: map `SOURCES` has entries for [`IPSEC`].
-pub const HAS_IPSEC: u32 = 4;
+pub const HAS_IPSEC: u16 = 4;
 /// Flag in [`Masquerade::flags`]: the host's firewall decides about containers' outgoing flows.
-pub const ASK_FIREWALL_EGRESS: u32 = 8;
+pub const ASK_FIREWALL_EGRESS: u16 = 8;
 /// Interfaces by which containers' packets may leave, counted once for each address family.
 pub const MAX_EGRESS_INTERFACES: u32 = 128;
 /// Flag in [`crate::Endpoint::flags`]: packets from this address may leave the cluster.
@@ -109,7 +109,10 @@ pub struct Masquerade {
     /// Number of ports; 0: no packets leave the cluster.
     pub ports: u16,
     /// [`NO_LINK_LOCAL`], [`ASK_FIREWALL`], [`ASK_FIREWALL_EGRESS`] and [`HAS_IPSEC`], or zero.
-    pub flags: u32,
+    pub flags: u16,
+    /// The smallest [`EgressInterface::mtu`]. A packet up to this size needs no look-up of its
+    /// interface. Zero is always safe.
+    pub smallest_mtu: u16,
     /// The [`stub_bit`] of each interface that has no default route.
     pub stubs: u32,
 }
@@ -132,6 +135,6 @@ pub struct EgressInterface {
     pub address: Address,
     /// Bytes of the interface's link header: 14 (Ethernet) or 0.
     pub link_header: u32,
-    /// Zero.
-    pub pad: u32,
+    /// The interface's MTU, bytes; 0: unknown, and then no packet is too big.
+    pub mtu: u32,
 }

@@ -223,8 +223,15 @@ impl Tables {
     /// Adds an egress interface with the node's address.
     pub fn egress_interface(&mut self, ifindex: u32, address: IpAddr) {
         let version = if address.is_ipv4() { 4 } else { 6 };
-        let value = EgressInterface { address: address.into(), link_header: 14, pad: 0 };
+        let value = EgressInterface { address: address.into(), link_header: 14, mtu: 0 };
         self.insert("EGRESS_LINKS", EgressInterfaceKey { ifindex, version }, value);
+    }
+
+    /// Adds an egress interface whose MTU is the host's smallest.
+    pub fn narrow_interface(&mut self, ifindex: u32, interface: EgressInterface) {
+        let version = if interface.address.is_v4() { 4 } else { 6 };
+        self.insert("EGRESS_LINKS", EgressInterfaceKey { ifindex, version }, interface);
+        self.change_masquerade(|masquerade| masquerade.smallest_mtu = interface.mtu as u16);
     }
 
     /// Adds a VIP with its backends.

@@ -10,9 +10,11 @@ use shoal_maps::{DropReason, Endpoint, HOST_VETH_MACS, NodeConfig};
 use crate::{
     Refusal,
     counters::{self, Direction},
+    link_mtu,
     maps::CONFIG,
     packet::{ETHERNET, Packet},
     route::{self, Route},
+    tail_calls,
 };
 
 /// An Ethernet header (IEEE 802.3).
@@ -58,13 +60,39 @@ pub(crate) fn into_tunnel(config: &NodeConfig) -> Result<i32, Refusal> {
 #[inline(always)]
 pub(crate) fn out_of(packet: &mut Packet<'_>, ifindex: u32) -> Result<i32, Refusal> {
     put_blank_ethernet(packet)?;
-    if route::may_be_stub(packet, ifindex)
-        && route::is_beyond(packet, ifindex)
-        && route::find_for_reply(packet)
-    {
+    if takes_hosts_route(packet, ifindex) {
         return Ok(Route::current()?.redirect());
     }
     to_neighbour(packet, ifindex)
+}
+
+/// Like [`out_of`], for TCP and UDP, which must fit the interface.
+#[inline(always)]
+pub(crate) fn out_of_if_it_fits(packet: &mut Packet<'_>, ifindex: u32) -> Result<i32, Refusal> {
+    put_blank_ethernet(packet)?;
+    if takes_hosts_route(packet, ifindex) {
+        let route = Route::current()?;
+        fit(packet, route.ifindex())?;
+        return Ok(route.redirect());
+    }
+    fit(packet, ifindex)?;
+    to_neighbour(packet, ifindex)
+}
+
+/// Whether the interface has no route for a reply. Then the host's route is the current one.
+#[inline(always)]
+fn takes_hosts_route(packet: &Packet<'_>, ifindex: u32) -> bool {
+    route::may_be_stub(packet, ifindex)
+        && route::is_beyond(packet, ifindex)
+        && route::find_for_reply(packet)
+}
+
+#[inline(always)]
+fn fit(packet: &Packet<'_>, ifindex: u32) -> Result<(), Refusal> {
+    if let Some(mtu) = link_mtu::exceeded(packet, ifindex)? {
+        return Err(tail_calls::reply_too_big(packet, mtu));
+    }
+    link_mtu::clamp(packet, ifindex)
 }
 
 /// Like [`out_of`], for a packet with an Ethernet header. It tries no other interface, and so needs

@@ -22,7 +22,7 @@ use crate::{
     counters::{self, Direction},
     deliver, destinations, egress_firewall, events,
     flows::{self, Entry},
-    fragments, host, icmp,
+    fragments, host, icmp, link_mtu,
     maps::{MASQUERADE, found},
     masquerade_ports, metadata,
     packet::{ICMP_CHECKSUM, Packet, TCP},
@@ -275,11 +275,16 @@ fn exit_by_route(
         }
         _ => route.choose_source(packet)?,
     }
+    // Only the interface limits a packet that the routers on its way may fragment.
     let size = if too_big::may_be_fragmented(packet) { ANY_SIZE } else { too_big::size(packet) };
     match route.follow(packet, size)? {
         Found::TooBig(mtu) => Err(tail_calls::too_big(packet, mtu)),
         // The host's routes to containers lead to no such interface.
         Found::Interface(ifindex) if route::egress_interface(ifindex, packet.v6).is_some() => {
+            if let Some(mtu) = link_mtu::exceeded(packet, ifindex)? {
+                return Err(tail_calls::too_big(packet, mtu));
+            }
+            link_mtu::clamp(packet, ifindex)?;
             Ok(ifindex)
         }
         Found::Interface(_) => Err(DropReason::Unroutable.into()),
@@ -343,7 +348,7 @@ pub(crate) fn to_client(packet: &mut Packet<'_>, ifindex: u32) -> Result<i32, Re
     if packet.source == packet.destination {
         return deliver::receive_on(packet, deliver::config()?.uplink_ifindex);
     }
-    deliver::out_of(packet, ifindex)
+    deliver::out_of_if_it_fits(packet, ifindex)
 }
 
 /// If the packet is an answer to a masqueraded flow, delivers it. Otherwise returns `None`.

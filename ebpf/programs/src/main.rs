@@ -56,6 +56,7 @@ mod health;
 mod host;
 mod host_users;
 mod icmp;
+mod link_mtu;
 mod load;
 mod maps;
 mod masquerade_ports;

@@ -148,6 +148,12 @@ impl Route {
         }
     }
 
+    /// The interface of the route that was found last.
+    #[inline(always)]
+    pub(crate) fn ifindex(&self) -> u32 {
+        self.query.ifindex
+    }
+
     /// The next hop that [`Route::follow`] has found, in network order, if it has an IPv4 address.
     #[inline(always)]
     pub(crate) fn next_hop_v4(&self) -> Option<u32> {

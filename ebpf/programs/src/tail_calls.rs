@@ -7,6 +7,8 @@ use crate::{Refusal, deliver, maps::PROGRAMS, packet::Packet, reset, too_big, wa
 
 /// Added to an [`AnswerKind`] if the packet has arrived at an uplink with Ethernet headers.
 const AT_ETHERNET_UPLINK: u32 = 1 << 8;
+/// Added to an [`AnswerKind`] if the packet is a published port's reply as it would leave the node.
+const LEAVING_REPLY: u32 = 1 << 9;
 
 /// Passes the packet to the program at an index of `PROGRAMS`. Returns only if there is no such
 /// program.
@@ -27,6 +29,13 @@ pub(crate) fn reset(packet: &Packet<'_>, reason: DropReason) -> Refusal {
 #[inline(always)]
 pub(crate) fn too_big(packet: &Packet<'_>, mtu: u32) -> Refusal {
     answer(packet, AnswerKind::TooBig, mtu)
+}
+
+/// As [`too_big`], for a published port's reply that has its published address and an Ethernet header.
+/// The error arrives on the uplink like a router's, and so finds the task on any node.
+#[inline(always)]
+pub(crate) fn reply_too_big(packet: &Packet<'_>, mtu: u32) -> Refusal {
+    with_arguments(packet, ANSWER, AnswerKind::TooBig as u32 | LEAVING_REPLY, mtu)
 }
 
 #[inline(always)]
@@ -73,7 +82,7 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     const RESET: u32 = AnswerKind::Reset as u32;
     const TOO_BIG: u32 = AnswerKind::TooBig as u32;
     let (request, number) = arguments(ctx);
-    let kind = request & !AT_ETHERNET_UPLINK;
+    let kind = request & !(AT_ETHERNET_UPLINK | LEAVING_REPLY);
     let mut packet = Packet::unread(ctx);
     packet.read_untagged()?;
     // A container or process of this node has connected to the node itself.
@@ -89,6 +98,9 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
         RESET => reset::answer(&mut packet, number)?,
         TOO_BIG => too_big::answer(&mut packet, number)?,
         _ => return Err(DropReason::Helper.into()),
+    }
+    if request & LEAVING_REPLY != 0 {
+        return deliver::receive_on(&mut packet, deliver::config()?.uplink_ifindex);
     }
     if itself {
         // SAFETY: as above.

@@ -1,5 +1,6 @@
 //! Path MTU. A redirect into the tunnel checks no size. So packets that do not fit the tunnel, and
 //! may not be fragmented, are answered here by an ICMP error with the MTU (RFC 1191, RFC 8201).
+//! [`crate::link_mtu`] does the same for the host's interfaces.
 use aya_ebpf::{
     bindings::bpf_adj_room_mode::BPF_ADJ_ROOM_MAC, helpers::generated::bpf_skb_adjust_room,
     macros::map, maps::PerCpuArray,
@@ -10,6 +11,7 @@ use crate::{
     Refusal, by_address, counters, flows,
     geneve::header_checksum,
     packet::{ETHERNET, ICMP, ICMP_V6, Ipv4, Ipv6, Packet, TCP},
+    ping,
     rewrite::check,
     trim,
 };
@@ -93,7 +95,9 @@ pub(crate) fn may_be_fragmented(packet: &Packet<'_>) -> bool {
 #[inline(always)]
 pub(crate) fn answer(packet: &mut Packet<'_>, mtu: u32) -> Result<(), Refusal> {
     // Only the first fragment is answered. It has the ports, and no other fragment is larger.
-    if !(packet.ports || by_address::applies(packet)) || packet.later || !may_send() {
+    // The only ICMP that comes here is an echo request, never an error.
+    let has_flow = packet.ports || by_address::applies(packet) || ping::is_icmp(packet);
+    if !has_flow || packet.later || !may_send() {
         return Err(DropReason::TooBig.into());
     }
     let header = packet.transport - packet.base;

@@ -10,7 +10,7 @@ use shoal_maps::{
 use crate::{
     Refusal, by_address, counters, deliver, egress, events, exchanges, firewall,
     flows::{self, Entry},
-    fragments, geneve, health,
+    fragments, geneve, health, link_mtu,
     maps::found,
     masquerade_ports, mss, overlay,
     packet::{Packet, TCP},
@@ -74,6 +74,7 @@ pub(crate) fn handle(ctx: &TcContext, link_header: u32) -> Result<i32, Refusal> 
         return Err(tail_calls::answer_at_uplink(&packet, link_header, AnswerKind::Reset, reason));
     };
     let address = address(task);
+    link_mtu::clamp(&packet, packet.ifindex())?;
     if task.node == Address::NONE {
         let receiver = overlay::local_endpoint(&address)?;
         let of = (task.task, vni);

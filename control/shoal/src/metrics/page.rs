@@ -228,7 +228,7 @@ const LB_REASONS: [(&str, &str); 21] = [
     ("syn_retried", "No error: a task refused a connection, which is tried at another."),
     (
         "too_big",
-        "Does not fit the tunnel and may not be fragmented. The sender gets the size that \
+        "Does not fit the tunnel or the outgoing interface. The sender gets the size that \
          fits.",
     ),
     ("unroutable", "The host has no route to the address, or no address of that family."),

@@ -13,6 +13,8 @@ use std::{
 
 /// Bytes of an Ethernet header (IEEE 802.3).
 const ETHERNET_HEADER: u32 = 14;
+/// See [`EgressInterface::mtu`].
+const UNKNOWN_MTU: u32 = 0;
 /// Every interface reaches these without a route (RFC 3927, RFC 4291).
 const LINK_LOCAL: [Subnet; 2] = [
     (IpAddr::V4(Ipv4Addr::new(169, 254, 0, 0)), 16),
@@ -69,7 +71,7 @@ fn add_masquerade(c: &mut Contents, settings: &MasqueradeSettings) {
         let found = settings.behind_gateways.iter().find(|address| address.is_ipv4() == v4);
         found.map_or(Address::NONE, |address| (*address).into())
     };
-    let flag = |set: bool, flag: u32| if set { flag } else { 0 };
+    let flag = |set: bool, flag: u16| if set { flag } else { 0 };
     c.masquerade = Masquerade {
         host_v4: host(true),
         host_v6: host(false),
@@ -80,6 +82,7 @@ fn add_masquerade(c: &mut Contents, settings: &MasqueradeSettings) {
             | flag(settings.asks_firewall, ASK_FIREWALL)
             | flag(settings.asks_firewall_egress, ASK_FIREWALL_EGRESS)
             | flag(!settings.ipsec.is_empty(), HAS_IPSEC),
+        smallest_mtu: u16::MAX,
         stubs: 0,
     };
     for interface in &settings.egress_interfaces {
@@ -89,7 +92,12 @@ fn add_masquerade(c: &mut Contents, settings: &MasqueradeSettings) {
         }
         let version = if interface.address.is_ipv4() { 4 } else { 6 };
         let link_header = if interface.ethernet { ETHERNET_HEADER } else { 0 };
-        let value = EgressInterface { address: interface.address.into(), link_header, pad: 0 };
+        let mtu = settings.mtus.get(&interface.ifindex).copied();
+        if let Some(mtu) = mtu.and_then(|mtu| u16::try_from(mtu).ok()) {
+            c.masquerade.smallest_mtu = c.masquerade.smallest_mtu.min(mtu);
+        }
+        let address = interface.address.into();
+        let value = EgressInterface { address, link_header, mtu: mtu.unwrap_or(UNKNOWN_MTU) };
         c.egress_interfaces
             .insert(EgressInterfaceKey { ifindex: interface.ifindex, version }, value);
         if interface.ifindex != settings.host_veth_ifindex {

@@ -25,6 +25,13 @@ pub(crate) enum Error {
     Expired,
 }
 
+impl Packet {
+    /// Whether this is IPv4 without "don't fragment" (RFC 791, 3.1).
+    pub(crate) fn may_be_fragmented(&self) -> bool {
+        !self.v6 && self.bytes[self.base + 6] & 0x40 == 0
+    }
+}
+
 impl Run<'_> {
     /// The MTU to report to a packet's sender, if the packet is larger than `limit` and may not be
     /// fragmented.
@@ -34,9 +41,7 @@ impl Run<'_> {
             return None;
         }
         let limit = if packet.v6 { limit.max(V6_MINIMUM) } else { limit };
-        // RFC 791, 3.1: "don't fragment".
-        let fragment = !packet.v6 && packet.bytes[packet.base + 6] & 0x40 == 0;
-        (packet.length > limit && !fragment).then_some(limit)
+        (packet.length > limit && !packet.may_be_fragmented()).then_some(limit)
     }
 
     /// Answers a TCP segment by a reset (RFC 9293, 3.5.2), and counts it as dropped.
@@ -80,9 +85,28 @@ impl Run<'_> {
     /// Answers a packet by an ICMP error with the MTU (RFC 1191, RFC 8201), and counts it as
     /// dropped.
     pub(crate) fn too_big(&mut self, packet: &mut Packet, mtu: usize) -> Result<Verdict, Refusal> {
+        self.turn_into_too_big(packet, mtu)?;
+        Ok(self.return_to_sender(packet))
+    }
+
+    /// The same for a published port's reply as it would leave the node. The error arrives on the
+    /// uplink like a router's.
+    pub(crate) fn reply_too_big(
+        &mut self,
+        packet: &mut Packet,
+        mtu: usize,
+    ) -> Result<Verdict, Refusal> {
+        self.tail_called = true;
+        self.turn_into_too_big(packet, mtu)?;
+        Ok(Verdict::In(self.contents.config.uplink_ifindex))
+    }
+
+    fn turn_into_too_big(&mut self, packet: &mut Packet, mtu: usize) -> Result<(), Refusal> {
         *packet = Packet::untagged(&packet.bytes)?;
-        let why = format!("it has {} bytes and may not be fragmented", packet.length);
-        if !(packet.ports || is_masqueraded_by_address(packet.protocol)) || packet.later {
+        let why = format!("it has {} bytes", packet.length);
+        let has_flow =
+            packet.ports || is_masqueraded_by_address(packet.protocol) || packet.is_icmp();
+        if !has_flow || packet.later {
             return dropped(DropReason::TooBig, why);
         }
         let quoted = packet.bytes[packet.base..packet.transport + QUOTED].to_vec();
@@ -103,7 +127,7 @@ impl Run<'_> {
         self.memory.count_drop(DropReason::TooBig);
         let label = label(DropReason::TooBig);
         self.step(format!("dropped: {label}: {why}: its sender gets an ICMP error with MTU {mtu}"));
-        Ok(self.return_to_sender(packet))
+        Ok(())
     }
 
     /// Reports to a container that its packet cannot be delivered (RFC 792; RFC 4443, 3.1), and

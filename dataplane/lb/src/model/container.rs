@@ -206,7 +206,15 @@ impl<'a> Run<'a> {
         let length = packet.length;
         let flow = if packet.ports { self.track_half_open(packet) } else { None };
         let verdict = match flow {
-            Some(flow) if is(&flow, FlowAction::MeshReply) => self.mesh_reply(packet, &flow)?,
+            Some(flow) if is(&flow, FlowAction::MeshReply) => {
+                self.tail_called = false;
+                let verdict = self.mesh_reply(packet, &flow)?;
+                // The program `answer` does not count the packet as sent.
+                if std::mem::replace(&mut self.tail_called, true) {
+                    return Ok(verdict);
+                }
+                verdict
+            }
             _ if self.is_for_host(packet, sender) => {
                 let destination = ip(packet.destination);
                 self.step(format!("{destination} is this node, which has a route to the sender"));
@@ -359,7 +367,7 @@ impl<'a> Run<'a> {
         if flow.node == Address::NONE {
             self.handle_syn_answer(packet, flow.task)?;
             self.handle_stray_reset(packet, flow.task)?;
-            return Ok(self.out_to_client(packet));
+            return self.out_to_client(packet, flow.ingress_task);
         }
         self.step(format!("the client connected through node {}", ip(flow.node)));
         if packet.syn().is_some() {

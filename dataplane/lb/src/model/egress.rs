@@ -212,6 +212,10 @@ impl Run<'_> {
         if self.egress_interface(route.ifindex, packet.v6).is_none() {
             return no_route();
         }
+        if let Some(mtu) = self.exceeds_link(packet, route.ifindex) {
+            return self.too_big(packet, mtu).map(Exit::Answered);
+        }
+        self.clamp_to_link(packet, route.ifindex)?;
         Ok(Exit::By(kept.map_or(route.source.into(), |flow| flow.address), route.ifindex))
     }
 
@@ -283,12 +287,21 @@ impl Run<'_> {
 
     /// Sends a published port's reply to its client. The client is outside, or it is a container or
     /// process of this node that connected to the node itself.
-    pub(crate) fn out_to_client(&self, packet: &mut Packet) -> Verdict {
+    pub(crate) fn out_to_client(
+        &mut self,
+        packet: &mut Packet,
+        arrival: u32,
+    ) -> Result<Verdict, Refusal> {
         put_ethernet(packet, [0; 6], [0; 6]);
-        match packet.source == packet.destination {
-            true => Verdict::In(self.contents.config.uplink_ifindex),
-            false => Verdict::Uplink,
+        if packet.source == packet.destination {
+            return Ok(Verdict::In(self.contents.config.uplink_ifindex));
         }
+        let ifindex = self.interface_of_reply(packet, arrival);
+        if let Some(mtu) = self.exceeds_link(packet, ifindex) {
+            return self.reply_too_big(packet, mtu);
+        }
+        self.clamp_to_link(packet, ifindex)?;
+        Ok(Verdict::Uplink)
     }
 
     /// If the packet is an answer to a masqueraded flow, delivers it to the flow's container.

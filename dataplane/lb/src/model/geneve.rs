@@ -95,10 +95,18 @@ pub(crate) fn checksum(bytes: &[u8]) -> u16 {
 impl Run<'_> {
     /// Lowers the segment size in a SYN or SYN-ACK to what fits the tunnel.
     pub(crate) fn clamp(&mut self, packet: &mut Packet) -> Result<(), Refusal> {
+        self.clamp_to(packet, self.inner_mtu(), "the tunnel")
+    }
+
+    /// The same for packets of `mtu` bytes. `link` names what has this MTU.
+    pub(crate) fn clamp_to(
+        &mut self,
+        packet: &mut Packet,
+        mtu: usize,
+        link: &str,
+    ) -> Result<(), Refusal> {
         let ip = if packet.v6 { IPV6_HEADER } else { IPV4_HEADER };
-        let limit =
-            self.inner_mtu().saturating_sub(ip + TCP_HEADER).clamp(SMALLEST, u16::MAX.into())
-                as u16;
+        let limit = mtu.saturating_sub(ip + TCP_HEADER).clamp(SMALLEST, u16::MAX.into()) as u16;
         let Some(option) = segment_size(packet) else { return Ok(()) };
         let offered = [packet.bytes[option + 2], packet.bytes[option + 3]];
         if u16::from_be_bytes(offered) <= limit {
@@ -114,7 +122,7 @@ impl Run<'_> {
             }
         }
         packet.store(option + 2, &new);
-        self.step(format!("its segment size is lowered to {limit}, which fits the tunnel"));
+        self.step(format!("its segment size is lowered to {limit}, which fits {link}"));
         Ok(())
     }
 

@@ -28,6 +28,7 @@ pub(crate) mod geneve;
 mod health;
 mod host;
 mod icmp;
+mod link_mtu;
 mod load;
 mod masquerade_ports;
 mod memory;

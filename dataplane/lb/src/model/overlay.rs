@@ -210,23 +210,24 @@ impl Run<'_> {
             false => FlowAction::MeshReturn,
             true => FlowAction::Unmasquerade,
         };
-        match flow {
+        let arrival = match flow {
             Some(flow) if is(&flow, expected) => {
                 let task = self.context.names.of_task(flow.task);
                 self.step(format!("reply of {task} to client {client}"));
+                flow.ingress_task
             }
             _ => {
                 let why = format!("client {client} has no connection through this node");
                 return dropped(DropReason::NoFlow, why);
             }
-        }
+        };
         // The reply may be a late one, of a task that the connection was moved away from.
         let task = self.contents.ingress_tasks.get(&from).map_or(0, |task| task.task);
         self.handle_syn_answer(packet, task)?;
         self.handle_stray_reset(packet, task)?;
         self.take_load(packet, task)?;
         geneve::decapsulate(packet);
-        Ok(self.out_to_client(packet))
+        self.out_to_client(packet, arrival)
     }
 }
 

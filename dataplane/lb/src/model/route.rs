@@ -3,6 +3,7 @@ use super::{Packet, Refusal, names::ip, packet::dropped, run::Run};
 use crate::contents::Prefix;
 use shoal_maps::{
     Address, DropReason, EgressInterface, EgressInterfaceKey, GATEWAY, IPSEC, LOCAL_ROUTE,
+    stub_index,
 };
 use std::net::IpAddr;
 
@@ -61,6 +62,23 @@ impl<'a> Run<'a> {
             return dropped(DropReason::Unroutable, why);
         }
         Ok(())
+    }
+
+    /// The interface by which a reply leaves: the one of its client's packets, or the one of the host's
+    /// route if the first has no route to the client.
+    pub(crate) fn interface_of_reply(&self, packet: &Packet, arrival: u32) -> u32 {
+        let stub = stub_index(arrival, packet.v6);
+        let routes = self.contents.sources.iter().filter(|((index, _), _)| *index == stub);
+        let routes = routes.map(|((_, prefix), value)| (prefix, value));
+        if longest(routes, packet.destination) != Some(Address::NONE) {
+            return arrival;
+        }
+        match (self.context.route)(ip(packet.source), ip(packet.destination)) {
+            Some(route) if self.egress_interface(route.ifindex, packet.v6).is_some() => {
+                route.ifindex
+            }
+            _ => arrival,
+        }
     }
 
     fn entry(&self, address: Address) -> Option<u32> {

@@ -59,6 +59,7 @@ impl<'a> Run<'a> {
             let why = "its task has no address of the client's family in the ingress network";
             return self.reset(packet, DropReason::NoBackend, why);
         }
+        self.clamp_to_link(packet, self.ifindex)?;
         if task.node == Address::NONE {
             let receiver = self.local_endpoint(address)?;
             let of = (task.task, vni);

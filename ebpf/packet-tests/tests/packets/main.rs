@@ -17,6 +17,7 @@ mod from_uplink;
 mod host;
 mod host_ports;
 mod lane;
+mod link_mtu;
 mod model;
 mod names;
 mod node;

@@ -124,6 +124,46 @@ fn forbidden_addresses_are_modelled() {
     });
 }
 
+/// Random packets are short.
+#[test]
+fn packets_at_the_uplinks_mtu_are_modelled() {
+    use crate::{link_mtu::sized, path_mtu::fragmentable};
+    isolated(|| {
+        let mut kernel = Kernel::new();
+        // The UDP port leads to task 2, which is here, and to task 5 on another node.
+        for task in [2, 5] {
+            let mut table = plain_table();
+            table.attached[0] = vec![2, 5];
+            table.ports = vec![None, None, Some(vec![task, 3])];
+            let mut comparison = Comparison::new(&mut kernel, &table);
+            let mut leaves = |port, bytes: Vec<u8>| {
+                comparison.bytes(port, &bytes).unwrap().unwrap().verdict == Verdict::Uplink
+            };
+            for f in table::FAMILIES {
+                let client = (f.outside(9), 40_000);
+                let published = (f.outside(1), 8_053);
+                leaves(Port::Outside, Frame::udp(client, published).ethernet());
+                for size in [table::UPLINK_MTU, table::UPLINK_MTU + 1] {
+                    let fits = size == table::UPLINK_MTU;
+                    let has_left = if task == 2 {
+                        let reply = sized(f, &Frame::udp((f.ingress(2), 53), client), size);
+                        leaves(Port::ContainerA, reply.ethernet())
+                    } else {
+                        let reply = sized(f, &Frame::udp(published, client), size);
+                        let outer = Frame::geneve(Node::other_node(), Node::overlay(), 0, &reply);
+                        leaves(Port::Tunnel, outer.ethernet())
+                    };
+                    assert_eq!(has_left, fits, "{size} bytes of task {task}");
+                    let outbound = sized(f, &Frame::udp((f.app(2), 4_000), client), size);
+                    let bytes =
+                        if f == Family::V4 { fragmentable(&outbound) } else { outbound.ethernet() };
+                    assert_eq!(leaves(Port::ContainerA, bytes), fits, "{size} bytes outbound");
+                }
+            }
+        }
+    });
+}
+
 fn plain_table() -> RandomTable {
     let plain = Options {
         has_destinations: false,

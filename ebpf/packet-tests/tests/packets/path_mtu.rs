@@ -29,7 +29,7 @@ fn uplink(family: Family) -> Bench {
     bench
 }
 
-fn headers(family: Family) -> usize {
+pub(crate) fn headers(family: Family) -> usize {
     if family == Family::V4 { 20 } else { 40 }
 }
 
@@ -40,13 +40,24 @@ fn datagram(family: Family, size: usize) -> Frame {
 }
 
 /// The MTU in an ICMP error.
-fn reported_mtu(family: Family, bytes: &[u8]) -> usize {
+pub(crate) fn reported_mtu(family: Family, bytes: &[u8]) -> usize {
     let at = 14 + headers(family) + 4;
     u32::from_be_bytes(bytes[at..at + 4].try_into().expect("4")) as usize
 }
 
-fn kind(family: Family) -> Kind {
+pub(crate) fn kind(family: Family) -> Kind {
     Kind::Icmp { kind: if family == Family::V4 { [3, 4] } else { [2, 0] } }
+}
+
+/// The bytes of an IPv4 packet without "don't fragment".
+pub(crate) fn fragmentable(frame: &Frame) -> Vec<u8> {
+    let mut bytes = frame.ethernet();
+    // The header's checksum increases by the amount that is cleared.
+    bytes[20] = 0;
+    let sum = u16::from_be_bytes([bytes[24], bytes[25]]);
+    let (sum, carry) = sum.overflowing_add(0x4000);
+    bytes[24..26].copy_from_slice(&(sum + u16::from(carry)).to_be_bytes());
+    bytes
 }
 
 in_both_families! {
@@ -130,12 +141,7 @@ in_both_families! {
 fn an_ipv4_datagram_that_may_be_fragmented_goes_through() {
     isolated(|| {
         let f = Family::V4;
-        let mut bytes = datagram(f, INNER_MTU + 100).ethernet();
-        // "Don't fragment" is cleared; the header's checksum increases by the same amount.
-        bytes[20] = 0;
-        let sum = u16::from_be_bytes([bytes[24], bytes[25]]);
-        let (sum, carry) = sum.overflowing_add(0x4000);
-        bytes[24..26].copy_from_slice(&(sum + u16::from(carry)).to_be_bytes());
+        let bytes = fragmentable(&datagram(f, INNER_MTU + 100));
         let verdict = uplink(f).run_bytes(&bytes);
         verdict.redirected().inner();
     });

@@ -123,12 +123,14 @@ impl Plane {
             address,
         };
         let ipsec = ipsec_destinations(&addresses).into_iter();
+        let mtus = sources.iter().filter_map(|source| Some((source.ifindex, source.mtu?)));
         let masquerade = MasqueradeSettings {
             ipsec: ipsec.map(|(to, is_encrypted)| ((to.ip(), to.prefix()), is_encrypted)).collect(),
             host_veth_ifindex,
             first_port,
             ports,
             egress_interfaces: interfaces,
+            mtus: mtus.chain([(uplink.ifindex, uplink.mtu)]).collect(),
             sources: routes.sources.into_iter().map(source).collect(),
             routes: routes.by_link,
             local: routes.local.into_iter().collect(),

@@ -325,7 +325,11 @@ impl Comparison<'_> {
 
 /// The kernel's route. The uplink is the only interface that has any.
 fn route(from: IpAddr, to: IpAddr) -> Option<Route> {
-    shoal_links::route_to(from, to).map(|(ifindex, source)| Route { ifindex, source, mtu: 1_500 })
+    shoal_links::route_to(from, to).map(|(ifindex, source)| Route {
+        ifindex,
+        source,
+        mtu: super::table::UPLINK_MTU,
+    })
 }
 
 fn pick<'a, T>(from: &'a [T], which: &Index) -> Option<&'a T> {

@@ -43,6 +43,7 @@ impl Kernel {
     pub(crate) fn new() -> Kernel {
         let mut node = Node::new();
         node.route_outside();
+        shoal_packet_tests::ip(&format!("link set uplink mtu {}", super::table::UPLINK_MTU));
         node.tables.program("from_host");
         let mut maps = Maps::take(&node.tables.object).expect("all maps");
         for (state, _, seconds) in CONNECTION_STATES {
@@ -171,6 +172,10 @@ pub(crate) fn agrees(node: &Node, verdict: Verdict, expected: &[u8], seen: &Seen
         (_, Seen::Redirected(bytes)) => bytes == expected,
         // The host completes the Ethernet header.
         (Verdict::Uplink, Seen::CameOut(at, bytes)) => *at == port && bytes[14..] == expected[14..],
+        // The tunnel's device removes the blank Ethernet header of a packet that the node has made.
+        (Verdict::Tunnel, Seen::CameOut(at, bytes)) if expected.starts_with(&[0; 12]) => {
+            *at == port && bytes[..] == expected[14..]
+        }
         (_, Seen::CameOut(at, bytes)) => *at == port && bytes == expected,
         _ => false,
     }

@@ -14,6 +14,8 @@ pub(crate) const TASKS: std::ops::RangeInclusive<u8> = 2..=7;
 /// Nodes' host numbers in the ingress network; the first is this one.
 pub(crate) const NODES: [u8; 3] = [201, 202, 203];
 pub(crate) const FAMILIES: [Family; 2] = [Family::V4, Family::V6];
+/// Smaller than the overlay's MTU, so that the uplink limits packets and segment sizes.
+pub(crate) const UPLINK_MTU: usize = 1_300;
 /// The host's resolver, at a link-local address.
 pub(crate) const RESOLVER: [u8; 4] = [169, 254, 77, 7];
 
@@ -163,6 +165,7 @@ impl RandomTable {
             egress_interfaces: uplinks
                 .chain(host_veth.map(|address| interface(HOST_VETH, address)))
                 .collect(),
+            mtus: [(uplink, UPLINK_MTU as u32)].into(),
             forbids_link_local: true,
             resolvers: vec![RESOLVER.into()],
             behind_gateways: FAMILIES.map(|family| family.outside(1)).to_vec(),

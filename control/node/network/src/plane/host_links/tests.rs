@@ -23,6 +23,7 @@ fn add_uplink() {
 #[test]
 fn answers_are_awaited_on_an_uplink_without_ethernet_headers_too() {
     let source = |ifname: &str, ethernet| InterfaceAddress {
+        mtu: None,
         ifname: ifname.into(),
         ifindex: 2,
         address: [192, 0, 2, 1].into(),
