@@ -49,6 +49,14 @@ pub const LOOPBACK_IFINDEX: u32 = 1;
 pub const HOST_VETH_MACS: [[u8; 6]; 2] =
     [[2, 0x53, 0x68, 0x6f, 0x61, 0x6c], [6, 0x53, 0x68, 0x6f, 0x61, 0x6c]];
 
+/// The address by which the host's processes reach published ports over IPv4 if the uplink has no IPv4
+/// address. It is in 169.254.64.0/18, where no cloud has a known service. It differs between nodes,
+/// because a task's node tells clients apart only by their addresses and ports.
+#[inline(always)]
+pub const fn substitute_address(overlay: &Address) -> Address {
+    Address::v4([169, 254, 0x40 | overlay.0[14] & 0x3f, overlay.0[15]])
+}
+
 /// Whether an IP protocol is masqueraded by its addresses alone, as GRE, ESP and SCTP are.
 #[inline(always)]
 pub const fn is_masqueraded_by_address(protocol: u8) -> bool {

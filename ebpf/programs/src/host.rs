@@ -9,7 +9,10 @@
 //!
 //! Any other packet that the host sends to itself costs one look-up and passes.
 use aya_ebpf::programs::TcContext;
-use shoal_maps::{Address, DropReason, Flow, FlowAction, HOST_TASK, LOOPBACK_IFINDEX, state_flags};
+use shoal_maps::{
+    Address, DropReason, Flow, FlowAction, HOST_TASK, LOOPBACK_IFINDEX, state_flags,
+    substitute_address,
+};
 
 use crate::{
     Refusal, deliver, egress_firewall, firewall,
@@ -114,7 +117,7 @@ fn pass_on(packet: &mut Packet<'_>) -> Result<i32, Refusal> {
 }
 
 /// The node's address that replaces the destination: the destination itself, or the uplink's
-/// address for a loopback address. `None` if the destination is not an address of the node.
+/// address or its substitute for a loopback address. `None` if the destination is not an address of the node.
 #[inline(always)]
 fn own_address(packet: &Packet<'_>) -> Result<Option<Address>, Refusal> {
     if route::is_local(&packet.destination) {
@@ -123,8 +126,12 @@ fn own_address(packet: &Packet<'_>) -> Result<Option<Address>, Refusal> {
     if !is_loopback(&packet.destination) {
         return Ok(None);
     }
-    let ifindex = deliver::config()?.uplink_ifindex;
-    Ok(route::egress_interface(ifindex, packet.v6).map(|uplink| uplink.address))
+    let config = deliver::config()?;
+    Ok(match route::egress_interface(config.uplink_ifindex, packet.v6) {
+        Some(uplink) => Some(uplink.address),
+        None if packet.v6 => None,
+        None => Some(substitute_address(&config.overlay)).filter(route::is_local),
+    })
 }
 
 /// RFC 1122, 3.2.1.3 (g); RFC 4291, 2.5.3.

@@ -4,7 +4,7 @@ use crate::{LbTable, MasqueradeSettings, Subnet};
 use shoal_maps::{
     ASK_FIREWALL, ASK_FIREWALL_EGRESS, Address, EgressInterface, EgressInterfaceKey, GATEWAY,
     HAS_IPSEC, IPSEC, LOCAL_ROUTE, MAX_EGRESS_INTERFACES, MAX_SOURCES, Masquerade, NO_LINK_LOCAL,
-    RESOLVERS, id, is_link_local_or_metadata, stub_bit, stub_index, subnet_id,
+    RESOLVERS, id, is_link_local_or_metadata, stub_bit, stub_index, subnet_id, substitute_address,
 };
 use std::{
     collections::BTreeSet,
@@ -31,8 +31,19 @@ pub(super) fn add(c: &mut Contents, table: &LbTable) {
     }
     if let Some(settings) = &table.node.masquerade {
         add_masquerade(c, settings);
+        add_substitute_address(c);
     }
     name_publishers(c, table);
+}
+
+/// Keeps published ports open at 127.0.0.1 on a host whose uplink has only IPv6. The relay for IPv6
+/// clients connects there, too.
+fn add_substitute_address(c: &mut Contents) {
+    let ifindex = c.config.uplink_ifindex;
+    let has = |version| c.egress_interfaces.contains_key(&EgressInterfaceKey { ifindex, version });
+    if has(6) && !has(4) {
+        c.node_addresses.insert(substitute_address(&c.config.overlay));
+    }
 }
 
 pub(crate) fn prefix((address, length): &Subnet) -> Prefix {
@@ -127,6 +138,24 @@ fn add_stub(c: &mut Contents, settings: &MasqueradeSettings, ifindex: u32, v6: b
 mod tests {
     use super::*;
     use crate::EgressInterfaceEntry;
+
+    #[test]
+    fn a_node_has_a_substitute_address_of_its_own_only_if_its_uplink_lacks_ipv4() {
+        let added = |overlay: [u8; 4], ipv4_interface: u32| {
+            let mut contents = Contents::default();
+            contents.config.uplink_ifindex = 2;
+            contents.config.overlay = Address::v4(overlay);
+            for (ifindex, version) in [(2, 6), (ipv4_interface, 4)] {
+                let key = EgressInterfaceKey { ifindex, version };
+                contents.egress_interfaces.insert(key, EgressInterface::default());
+            }
+            add_substitute_address(&mut contents);
+            Vec::from_iter(contents.node_addresses)
+        };
+        assert_eq!(added([10, 0, 0, 2], 2), []);
+        assert_eq!(added([10, 0, 0, 2], 3), [Address::v4([169, 254, 64, 2])]);
+        assert_eq!(added([10, 0, 169, 254], 3), [Address::v4([169, 254, 105, 254])]);
+    }
 
     #[test]
     fn an_interface_is_a_stub_in_each_family_without_a_default_route() {

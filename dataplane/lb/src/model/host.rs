@@ -9,6 +9,7 @@ use super::{
 };
 use shoal_maps::{
     Address, DropReason, Flow, FlowAction, FlowKey, HOST_TASK, LOOPBACK_IFINDEX, state_flags,
+    substitute_address,
 };
 
 impl Run<'_> {
@@ -68,9 +69,15 @@ impl Run<'_> {
         if self.is_local(packet.destination) {
             return Some(packet.destination);
         }
-        let ifindex = self.contents.config.uplink_ifindex;
-        let address = self.egress_interface(ifindex, packet.v6).map(|uplink| uplink.address);
-        address.filter(|_| ip(packet.destination).is_loopback())
+        if !ip(packet.destination).is_loopback() {
+            return None;
+        }
+        let config = &self.contents.config;
+        match self.egress_interface(config.uplink_ifindex, packet.v6) {
+            Some(uplink) => Some(uplink.address),
+            None if packet.v6 => None,
+            None => Some(substitute_address(&config.overlay)).filter(|own| self.is_local(*own)),
+        }
     }
 
     fn send_to_node(

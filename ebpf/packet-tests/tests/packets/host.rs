@@ -6,6 +6,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
+use shoal_maps::{EgressInterface, EgressInterfaceKey};
 use shoal_packet_tests::{Family, Node, Port, in_both_families};
 use shoal_test_support::PATIENCE;
 
@@ -167,4 +168,25 @@ in_both_families! {
             assert_eq!(client.recv_from(&mut [0; 1]).unwrap().0, 1);
         }
     }
+}
+
+#[test]
+fn localhost_reaches_a_published_port_although_the_uplink_has_no_ipv4_address() {
+    shoal_packet_tests::isolated(|| {
+        let f = Family::V4;
+        let mut node = node(f);
+        let uplink = EgressInterfaceKey { ifindex: node.uplink, version: 4 };
+        let mut links = node.tables.hash::<EgressInterfaceKey, EgressInterface>("EGRESS_LINKS");
+        links.remove(&uplink).unwrap();
+        node.tables.remove("NODE_ADDRESSES", f.outside(1));
+        let substitute = IpAddr::from([169, 254, 64, 201]);
+        node.tables.node_address(substitute);
+        let task = echo(&listen(&node, f));
+        let to = SocketAddr::from((f.loopback(), 8_080));
+        let mut stream = TcpStream::connect_timeout(&to, PATIENCE).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.write_all(&vec![7; BYTES]).unwrap();
+        stream.read_exact(&mut vec![0; BYTES]).unwrap();
+        assert_eq!(task.join().unwrap(), substitute);
+    });
 }
