@@ -67,6 +67,7 @@ mod traffic;
 mod unanswering;
 mod versions;
 mod volumes;
+mod xdp;
 
 pub use explanation::explain_service;
 pub use host::{DockerPresence, HostFacts, ManagerProbe, WslNetwork, check_host};

@@ -76,6 +76,8 @@ pub enum Fault {
     FirewallBypassed,
     /// A host reaches subnets by policies of IPsec, which its containers cannot use.
     BehindIpsec,
+    /// A node's XDP program runs in generic mode, or not at all.
+    XdpNotNative,
     /// A node sends packets to others without encryption, within a trusted subnet.
     PlainPaths,
     /// Nodes within a trusted subnet use WireGuard, because plain packets do not arrive.

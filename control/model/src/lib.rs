@@ -83,6 +83,7 @@ mod traffic_troubles;
 mod trust;
 mod verification;
 mod volumes;
+mod xdp;
 
 pub use assignment::{
     AssignedTask, NodeAssignment, NodeTable, TableNetwork, TablePeer, TableService, TableTask,
@@ -193,6 +194,7 @@ pub use volumes::{
     CopyMark, CopyStanding, CurrentVolume, DISPOSABLE_LABEL, MAX_REPORTED_VOLUMES, VolumeClaim,
     VolumeCopy,
 };
+pub use xdp::XdpProblem;
 
 /// The Engine API's own types, for specifications and answers.
 pub use bollard_stubs::models as docker;

@@ -35,6 +35,9 @@ pub struct NodeHealth {
     pub second_writers: Vec<crate::engines::SecondWriter>,
     /// The host's firewall and the published ports.
     pub firewall: FirewallHealth,
+    /// Set if it has `--xdp`, and the program does not run in the uplink's driver.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub xdp: Option<crate::XdpProblem>,
     /// Ports of services at which single containers answer on this node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept_ports: Vec<KeptPort>,

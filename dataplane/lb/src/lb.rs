@@ -249,14 +249,15 @@ impl Lb {
     /// # Errors
     /// When there is no such interface, or the kernel refuses, as when another XDP program is
     /// attached.
-    pub fn attach_xdp(&mut self, uplink: &XdpUplink) -> Result<(), LbError> {
+    pub fn attach_xdp(&mut self, uplink: &XdpUplink) -> Result<crate::XdpPlace, LbError> {
         let mut xdp = match self.xdp.take() {
             Some(xdp) => xdp,
             None => XdpProgram::open(&self.dir)?,
         };
-        xdp.attach(uplink)?;
+        let place = xdp.attach(uplink)?;
         self.xdp = Some(xdp);
-        self.update_xdp()
+        self.update_xdp()?;
+        Ok(place)
     }
 
     /// Detaches the XDP program. Succeeds if it is not attached.

@@ -106,7 +106,7 @@ pub use table::{
     SourceEntry, Subnet, VipEntry,
 };
 pub use task_indexes::TaskIndexes;
-pub use xdp::XdpUplink;
+pub use xdp::{XdpPlace, XdpUplink};
 
 pub use shoal_maps::{
     Address, AnswerKey, BackendStats, CONTROL_PORT, DROP_REASONS, EgressPolicy, Ejection,

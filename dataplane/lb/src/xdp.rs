@@ -73,6 +73,19 @@ pub struct XdpUplink {
     /// as bridges and veths. A bridge has no such driver. Packets that a veth's driver sends back
     /// are lost unless the other end has a program, too.
     pub device: bool,
+    /// Whether a program runs on it in generic mode now. Then its driver is tried again.
+    pub has_generic_xdp: bool,
+}
+
+/// Where the XDP program runs.
+#[derive(Debug)]
+pub enum XdpPlace {
+    /// In the interface's driver.
+    Driver,
+    /// In generic mode, because the interface is no device.
+    Software,
+    /// In generic mode, because the driver has refused the program with this error.
+    Refused(Box<dyn std::error::Error + Send + Sync>),
 }
 
 impl XdpProgram {
@@ -101,9 +114,11 @@ impl XdpProgram {
     }
 
     /// Attaches to the uplink, in the driver if possible. A program that is already attached is
-    /// replaced atomically.
-    pub(crate) fn attach(&mut self, uplink: &XdpUplink) -> Result<(), LbError> {
-        self.uplink = Some(uplink.clone());
+    /// replaced atomically, unless it runs in generic mode on a device: the kernel asks the driver only
+    /// after that program is detached.
+    pub(crate) fn attach(&mut self, uplink: &XdpUplink) -> Result<XdpPlace, LbError> {
+        // A reload only replaces the program, in whichever mode that runs.
+        self.uplink = Some(XdpUplink { has_generic_xdp: false, ..uplink.clone() });
         let mut config: Array<_, XdpConfig> = array(&mut self.ebpf, "XDP_CONFIG")?;
         let seed = match config.get(&0, 0).map_err(failed("read", "XDP_CONFIG"))?.seed {
             // The standard library has no other source of random numbers.
@@ -119,24 +134,34 @@ impl XdpProgram {
         let failed = not_attached(PROGRAM, format!("network interface {ifname}"));
         let index = kernel::interface_index(ifname).map_err(|e| failed(Box::new(e)))?;
         let program = xdp(&mut self.ebpf)?;
-        if let Ok(link) = kernel::pinned(&pin)
+        if !(uplink.device && uplink.has_generic_xdp)
+            && let Ok(link) = kernel::pinned(&pin)
             && kernel::target(link.as_fd()).is_ok_and(|at| at == Target::Interface(index))
         {
             let program = program.fd().map_err(|e| failed(Box::new(e)))?.as_fd();
-            return kernel::replace(link.as_fd(), program).map_err(|e| failed(Box::new(e)));
+            kernel::replace(link.as_fd(), program).map_err(|e| failed(Box::new(e)))?;
+            return Ok(if uplink.device { XdpPlace::Driver } else { XdpPlace::Software });
         }
         unpin_link(&pin)?;
+        let mut place = XdpPlace::Driver;
         let attached = match uplink.device.then(|| program.attach(ifname, XdpMode::Driver)) {
             Some(Ok(attached)) => Ok(attached),
-            // Not every driver supports XDP: then the kernel's generic mode is used.
-            _ => program.attach(ifname, XdpMode::Skb),
+            Some(Err(error)) => {
+                place = XdpPlace::Refused(Box::new(error));
+                program.attach(ifname, XdpMode::Skb)
+            }
+            None => {
+                place = XdpPlace::Software;
+                program.attach(ifname, XdpMode::Skb)
+            }
         };
         let link = attached
             .and_then(|link| Ok(FdLink::try_from(program.take_link(link)?)))
             .map_err(|e| failed(Box::new(e)))?;
         let link = link.map_err(|e| failed(Box::new(e)))?;
         link.pin(&pin).map_err(|e| failed(Box::new(e)))?;
-        detach(&self.dir, Some(ifname))
+        detach(&self.dir, Some(ifname))?;
+        Ok(place)
     }
 
     /// Updates the program's maps, and extends the validity of all next hops.

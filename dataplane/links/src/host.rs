@@ -7,7 +7,7 @@ use crate::{
 use futures_util::TryStreamExt;
 use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_route::{
-    link::{LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage},
+    link::{LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage, LinkXdp, XdpAttached},
     route::{RouteAttribute, RouteHeader},
 };
 use shoal_common::boxed;
@@ -44,6 +44,8 @@ pub struct Uplink {
     pub device: bool,
     /// Whether it has Ethernet headers. Those of VPNs, of PPP and of some modems have none.
     pub ethernet: bool,
+    /// Whether an XDP program runs on it in the kernel's generic mode.
+    pub has_generic_xdp: bool,
 }
 
 /// Why there is no single address to advertise, in Docker's words. Docker's client finds them, and
@@ -128,6 +130,7 @@ impl Links {
                 mtu: mtu.unwrap_or(ETHERNET_MTU),
                 device: is_device(link),
                 ethernet: link.header.link_layer_type == LinkLayerType::Ether,
+                has_generic_xdp: has_generic_xdp(link),
             })
         };
         if let Some(uplink) = named(holder) {
@@ -186,6 +189,7 @@ impl Links {
             mtu: ETHERNET_MTU,
             device: false,
             ethernet: true,
+            has_generic_xdp: false,
         })
     }
 
@@ -218,6 +222,13 @@ impl Links {
             }
         }
     }
+}
+
+fn has_generic_xdp(link: &LinkMessage) -> bool {
+    let generic = LinkXdp::Attached(XdpAttached::SocketBuffer);
+    link.attributes
+        .iter()
+        .any(|attribute| matches!(attribute, LinkAttribute::Xdp(all) if all.contains(&generic)))
 }
 
 /// Chooses the one address to advertise, as Docker does: from links that are up; devices before

@@ -46,6 +46,7 @@ pub(super) fn of_node(name: &str, health: &NodeHealth, now: Timestamp) -> Vec<Fi
     found.extend(super::repairs::findings(&object, health));
     found.extend(super::oom_kills::findings(name, health));
     found.extend(super::firewall::findings(name, &health.firewall));
+    found.extend(health.xdp.iter().map(|problem| super::xdp::not_native(name, problem)));
     found.extend(health.plain.iter().flat_map(|plain| super::plain::findings(&object, plain)));
     found.extend(
         health.api_certificate_ends.map(|end| super::access::api_certificate(&object, end, now)),

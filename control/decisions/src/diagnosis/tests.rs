@@ -519,6 +519,21 @@ const CASES: &[Case] = &[
         "host-a fail their tests",
     ),
     (
+        "a driver that refuses the XDP program",
+        |s| {
+            let problem = shoal_model::XdpProblem {
+                interface: "ens5".into(),
+                is_generic: true,
+                cause: "Invalid argument".into(),
+            };
+            s.report("c", |h| h.xdp = Some(problem.clone()));
+        },
+        Severity::Notice,
+        Fault::XdpNotNative,
+        "node host-c",
+        "generic mode on ens5",
+    ),
+    (
         "a host with a policy of IPsec",
         |s| s.report("c", |h| h.firewall.behind_ipsec = vec!["10.9.0.0/16".parse().unwrap()]),
         Severity::Notice,

@@ -256,6 +256,7 @@ impl HealthMonitor {
             paths: Vec::new(),
             overload: None,
             plain: plane.plain_health(),
+            xdp: plane.xdp_problem(),
             ejected,
             failing_ports: ports.unwrap_or_default(),
             traffic: plane.traffic_troubles(),

@@ -47,6 +47,7 @@ mod tables;
 mod teardown;
 pub mod testing;
 mod unlisted;
+mod xdp;
 
 pub use attachable::ClusterNetworks;
 pub use bans::Bans;

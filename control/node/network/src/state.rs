@@ -46,7 +46,7 @@ use crate::{
 use ipnetwork::{IpNetwork, Ipv4Network};
 use shoal_decisions::traffic::Silence;
 use shoal_links::HOST_VETH_ADDRESSES;
-use shoal_model::{AssignedTask, ClientPolicy, NetAddresses, NodeTable, PortKey, is_proxy};
+use shoal_model::{AssignedTask, ClientPolicy, NetAddresses, NodeTable, PortKey, XdpProblem, is_proxy};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -102,6 +102,8 @@ pub(crate) struct NodeState {
     pub(crate) public_address: Option<IpAddr>,
     pub(crate) uplink: Option<String>,
     pub(crate) uplink_mtu: u32,
+    /// Why the XDP program does not run in the uplink's driver.
+    pub(crate) xdp_problem: Option<XdpProblem>,
     /// The node's address on the uplink.
     pub(crate) uplink_address: Option<IpAddr>,
     /// When each silent peer fell silent, by its public key.
@@ -171,6 +173,7 @@ impl NodeState {
             public_address: None,
             uplink: None,
             uplink_mtu: 0,
+            xdp_problem: None,
             uplink_address: None,
             silent_since: BTreeMap::new(),
             lost_addresses: BTreeSet::new(),
@@ -283,6 +286,10 @@ impl NodeState {
         if std::mem::replace(&mut self.node.control_ifindex, ifindex) != ifindex {
             self.request_update();
         }
+    }
+
+    pub(crate) fn handle_xdp_problem(&mut self, problem: Option<XdpProblem>) {
+        self.xdp_problem = problem;
     }
 
     pub(crate) fn handle_plain_device(&mut self, ifindex: Option<u32>) {

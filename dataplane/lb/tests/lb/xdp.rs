@@ -1,6 +1,6 @@
 //! The XDP program, attached to a real link.
-use crate::bench::{Bench, bench_by, bench_each, run, uplink};
-use shoal_lb::{DirectTable, LbTable, Protocol, XdpUplink};
+use crate::bench::{Bench, bench_by, bench_each, run};
+use shoal_lb::{DirectTable, LbTable, Protocol, XdpPlace, XdpUplink};
 use std::{fs, process::Command};
 
 fn uplink() -> XdpUplink {
@@ -9,6 +9,7 @@ fn uplink() -> XdpUplink {
         address: Some([192, 0, 2, 1].into()),
         mtu: 1_500,
         device: false,
+        has_generic_xdp: false,
     }
 }
 
@@ -35,7 +36,7 @@ fn the_program_outlives_the_daemon_is_replaced_by_the_next_one_and_detached_on_r
     bench_by(shoal_lb::probe_host().hook(), "xdp", |bench| {
         add_uplink();
         let mut lb = bench.open();
-        lb.attach_post(&uplink("up.0")).unwrap();
+        lb.attach_post(&crate::bench::uplink("up.0")).unwrap();
         lb.apply(&LbTable::default()).unwrap();
         assert!(!has_xdp_program(), "unasked");
         lb.attach_xdp(&uplink()).unwrap();
@@ -56,11 +57,30 @@ fn the_program_outlives_the_daemon_is_replaced_by_the_next_one_and_detached_on_r
 }
 
 #[test]
+fn a_drivers_refusal_is_reported_and_the_driver_is_tried_again() {
+    bench_by(shoal_lb::probe_host().hook(), "xdp-mode", |bench| {
+        add_uplink();
+        // The veth driver refuses a program if its peer can send frames of more than a page.
+        run("ip link set other mtu 65000");
+        let mut lb = bench.open();
+        let device = XdpUplink { device: true, ..uplink() };
+        assert!(matches!(lb.attach_xdp(&device).unwrap(), XdpPlace::Refused(_)));
+        assert!(has_xdp_program());
+        let generic = XdpUplink { has_generic_xdp: true, ..device.clone() };
+        assert!(matches!(lb.attach_xdp(&generic).unwrap(), XdpPlace::Refused(_)));
+        run("ip link set other mtu 1500");
+        assert!(matches!(lb.attach_xdp(&generic).unwrap(), XdpPlace::Driver));
+        assert!(matches!(lb.attach_xdp(&device).unwrap(), XdpPlace::Driver));
+        lb.release_pins().unwrap();
+    });
+}
+
+#[test]
 fn other_nodes_are_trusted_outside_the_tunnel_only_while_a_service_is_direct() {
     bench_each("direct", |bench| {
         add_uplink();
         let mut lb = bench.open();
-        lb.attach_post(&uplink("up.0")).unwrap();
+        lb.attach_post(&crate::bench::uplink("up.0")).unwrap();
         let direct = DirectTable {
             ports: vec![(Protocol::Tcp, 80)],
             nodes: [([10, 0, 0, 3].into(), [192, 0, 2, 3].into())].into(),
@@ -72,7 +92,7 @@ fn other_nodes_are_trusted_outside_the_tunnel_only_while_a_service_is_direct() {
         // It also removes what an earlier daemon has written.
         drop(lb);
         let mut lb = bench.open();
-        lb.attach_post(&uplink("up.0")).unwrap();
+        lb.attach_post(&crate::bench::uplink("up.0")).unwrap();
         lb.apply(&LbTable::default()).unwrap();
         assert_eq!(pins(bench, "-from_node-"), 0);
         lb.release_pins().unwrap();

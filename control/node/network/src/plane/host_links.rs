@@ -156,6 +156,11 @@ impl Plane {
     /// Attaches the XDP program to the uplink if it is enabled. Everything works without it, too.
     pub(super) fn attach_xdp(&self, uplink: &Uplink, address: IpAddr) -> Result<()> {
         if !self.edge.xdp || !uplink.ethernet {
+            if self.edge.xdp {
+                let cause = anyhow::anyhow!("it is not an Ethernet interface");
+                let problem = crate::xdp::problem(&uplink.ifname, Err(cause));
+self.core.change(|state| state.handle_xdp_problem(problem));
+            }
             return self.with_lb(|lb| lb.detach_xdp());
         }
         let uplink = XdpUplink {
@@ -166,13 +171,25 @@ impl Plane {
             },
             mtu: uplink.mtu,
             device: uplink.device,
+            has_generic_xdp: uplink.has_generic_xdp,
         };
-        if let Err(error) = self.with_lb(|lb| lb.attach_xdp(&uplink)) {
-            tracing::error!(
+        let attached = self.with_lb(|lb| lb.attach_xdp(&uplink));
+        match &attached {
+            Ok(place) => {
+                tracing::debug!(uplink = uplink.ifname, ?place, "attached the XDP program")
+            }
+            Err(error) => tracing::error!(
                 "cannot attach the XDP program to the uplink; continuing without it: {error:#}"
-            );
+            ),
         }
+        let problem = crate::xdp::problem(&uplink.ifname, attached);
+self.core.change(|state| state.handle_xdp_problem(problem));
         Ok(())
+    }
+
+    /// Why the XDP program does not run in the uplink's driver, although it is enabled.
+    pub fn xdp_problem(&self) -> Option<shoal_model::XdpProblem> {
+        self.core.read().xdp_problem.clone()
     }
 
     /// Extends the validity of the next hops that the XDP program uses for transport `direct`.

@@ -187,6 +187,13 @@ entries! {
                 it.",
             guide: "network/host-networking.md#vpns",
         }
+        XdpNotNative {
+            meaning: "A node has `--xdp`, but the program does not run in the network card's \
+                driver. Generic mode turns off receive offload (GRO), which can slow the host down.",
+            fix: "Start the daemon without `--xdp`, or meet the driver's conditions and restart \
+                the daemon. Cloud drivers often need a smaller MTU or fewer queues.",
+            guide: "network/published-ports.md#direct-server-return",
+        }
         PlainPaths {
             meaning: "A node sends overlay traffic unencrypted, because you marked its subnet as \
                 trusted.",

@@ -31,8 +31,14 @@ fn answers_are_awaited_on_an_uplink_without_ethernet_headers_too() {
     };
     let sources = [source("eth0", true), source("wg0", false)];
     let attached = |ifname: &str, ethernet| {
-        let uplink =
-            Uplink { ifname: ifname.into(), ifindex: 2, mtu: 1_500, device: false, ethernet };
+        let uplink = Uplink {
+            ifname: ifname.into(),
+            ifindex: 2,
+            mtu: 1_500,
+            device: false,
+            ethernet,
+            has_generic_xdp: false,
+        };
         let AttachedLinks { uplinks, others } = AttachedLinks::new(&sources, &uplink);
         [uplinks, others].map(|names| Vec::from_iter(names).join(" "))
     };

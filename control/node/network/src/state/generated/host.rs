@@ -127,6 +127,7 @@ impl Host {
             ifindex: link.ifindex,
             mtu: link.mtu,
             device: true,
+            has_generic_xdp: false,
             ethernet: true,
         };
         let host_veth = self.links.get(HOST_VETH).filter(|_| depth == Depth::Host);
