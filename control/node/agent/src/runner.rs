@@ -283,6 +283,7 @@ impl RunnerContext {
                 Err(failed(format!("its network interface cannot be restored: {error}")))
             }
             never = self.follow_resolvers(&assigned.task.spec, id) => match never {},
+            never = self.plane.follow_ipv4_servers(&assigned.task.id) => match never {},
         }
     }
 

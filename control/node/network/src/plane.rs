@@ -18,6 +18,7 @@ mod host_events;
 mod host_links;
 mod inspection;
 mod inventory;
+mod ipv4_servers;
 mod judging;
 mod nearness;
 mod node_local;

@@ -8,11 +8,13 @@
 //! A large range would need more sockets than the daemon may have, and would leave the host no ports
 //! for its own connections. So only a part of it has sockets, and only servers stand in its way.
 mod addresses;
+mod families;
 mod own;
 mod relay;
 mod servers;
 
 pub(crate) use addresses::{answers_at, on_node, task_bindings};
+pub(crate) use families::ipv4_only_here;
 pub(crate) use own::OwnPorts;
 pub(crate) use relay::stand_in;
 

@@ -46,7 +46,9 @@ use crate::{
 use ipnetwork::{IpNetwork, Ipv4Network};
 use shoal_decisions::traffic::Silence;
 use shoal_links::HOST_VETH_ADDRESSES;
-use shoal_model::{AssignedTask, ClientPolicy, NetAddresses, NodeTable, PortKey, XdpProblem, is_proxy};
+use shoal_model::{
+    AssignedTask, ClientPolicy, NetAddresses, NodeTable, PortKey, XdpProblem, is_proxy,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,

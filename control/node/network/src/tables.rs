@@ -155,6 +155,8 @@ pub(crate) struct NodeLinks {
     pub(crate) bridge: Option<NetworkDefinition>,
     /// The ports at which it listens for other nodes.
     pub(crate) own_ports: Vec<PortKey>,
+    /// The target ports of local tasks' host ports whose servers listen only on IPv4, by task.
+    pub(crate) ipv4_only: BTreeMap<String, BTreeSet<PortKey>>,
     /// Its own networks whose containers must not reach each other.
     pub(crate) closed: BTreeSet<String>,
     /// The HTTP proxies of the present table.
@@ -247,7 +249,7 @@ pub(crate) fn lb_table(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -
             add_ports(&mut lb, service, &translator.port_keys(service).into(), node);
         }
     }
-    lb.host_ports = host_ports(table, local);
+    lb.host_ports = host_ports(table, node, local);
     lb.host_ports.retain(|port| port.v4.is_none_or(|address| holders.holds(&port.task, address)));
     proxies::add(&mut lb, &node.proxies, local);
     // The managers prevent such conflicts for tasks, but do not know the ports of single
@@ -285,7 +287,7 @@ fn local_veth(
 
 /// Ports published on this node. They lead to an address of the container on a network that is not
 /// internal. A container without such a network is not reachable.
-fn host_ports(table: &NodeTable, local: &Endpoints) -> Vec<HostPortEntry> {
+fn host_ports(table: &NodeTable, node: &NodeLinks, local: &Endpoints) -> Vec<HostPortEntry> {
     let mut ports = Vec::new();
     for (task, endpoint) in local.iter().filter(|(_, endpoint)| endpoint.serving) {
         let open = outbound(table, &endpoint.networks);
@@ -294,7 +296,13 @@ fn host_ports(table: &NodeTable, local: &Endpoints) -> Vec<HostPortEntry> {
         if v4.is_none() {
             continue;
         }
+        let ipv4_only = node.ipv4_only.get(task);
         ports.extend(endpoint.ports.iter().filter_map(|port| {
+            let target = (port.protocol, port.target);
+            // The programs apply client lists to relayed clients only for a port on all addresses.
+            let is_relayed =
+                port.host_ip.is_none() && ipv4_only.is_some_and(|all| all.contains(&target));
+            let v6 = if is_relayed { None } else { v6 };
             Some(HostPortEntry {
                 protocol: protocol(port.protocol)?,
                 published: port.published,

@@ -159,7 +159,7 @@ impl Plane {
             if self.edge.xdp {
                 let cause = anyhow::anyhow!("it is not an Ethernet interface");
                 let problem = crate::xdp::problem(&uplink.ifname, Err(cause));
-self.core.change(|state| state.handle_xdp_problem(problem));
+                self.core.change(|state| state.handle_xdp_problem(problem));
             }
             return self.with_lb(|lb| lb.detach_xdp());
         }
@@ -183,7 +183,7 @@ self.core.change(|state| state.handle_xdp_problem(problem));
             ),
         }
         let problem = crate::xdp::problem(&uplink.ifname, attached);
-self.core.change(|state| state.handle_xdp_problem(problem));
+        self.core.change(|state| state.handle_xdp_problem(problem));
         Ok(())
     }
 

@@ -19,8 +19,13 @@ impl PortSet {
         let meet = |a: IpAddr, b: IpAddr| {
             a == b || a.is_ipv4() == b.is_ipv4() && (a.is_unspecified() || b.is_unspecified())
         };
-        let mut same = self.0.range((key, None)..).take_while(|(other, _)| *other == key);
-        same.any(|(_, other)| other.zip(address).is_none_or(|(a, b)| meet(a, b)))
+        self.addresses(key).any(|other| other.zip(address).is_none_or(|(a, b)| meet(a, b)))
+    }
+
+    /// The addresses at which a port is taken.
+    pub(super) fn addresses(&self, key: PortKey) -> impl Iterator<Item = Option<IpAddr>> {
+        let same = self.0.range((key, None)..).take_while(move |(other, _)| *other == key);
+        same.map(|(_, address)| *address)
     }
 }
 

@@ -36,6 +36,14 @@ impl NodeState {
         self.assigned.remove(id);
     }
 
+    /// Takes the ports of a task at which its server listens only on IPv4.
+    pub(crate) fn handle_ipv4_servers(&mut self, task: &str, ports: BTreeSet<PortKey>) {
+        // Entries of tasks that have ended do no harm until now.
+        self.node.ipv4_only.retain(|task, _| self.local.contains_key(task));
+        self.node.ipv4_only.insert(task.to_owned(), ports);
+        self.request_tables();
+    }
+
     /// Assigns an address to a task without networks.
     pub(crate) fn assign_on_bridge(&mut self, task: &str) -> Result<NetAddresses> {
         let at = on_bridge(self.bridge, &self.taken(BRIDGE));
