@@ -2,6 +2,7 @@
 //! process of another version is replaced without interrupting traffic, and one whose socket was deleted
 //! gets a new socket.
 use futures_util::{FutureExt as _, future::BoxFuture};
+use rustix::process::Pid;
 use shoal_common::{
     chain,
     repairs::{self, Repaired},
@@ -19,7 +20,10 @@ use std::{
     process::Command,
     time::{Duration, Instant},
 };
-use tokio::{sync::Mutex, time::sleep};
+use tokio::{
+    sync::Mutex,
+    time::{sleep, timeout},
+};
 
 /// Number of polls within which a started process must listen on its socket. On a busy machine, as
 /// when many containers start, that takes seconds. A process that ends is noticed at once.
@@ -28,9 +32,8 @@ const START_TRIES: u32 = 800;
 /// nodes.
 const REPLACE_TRIES: u32 = 1_600;
 const START_PAUSE: Duration = Duration::from_millis(25);
-/// Number of polls within which a killed process must have released its device and its lock.
-const END_TRIES: u32 = 400;
-const END_PAUSE: Duration = Duration::from_millis(5);
+/// Time within which a killed process must have released its device and its lock.
+const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Consecutive requests without an answer, of 10 s each, after which the process is killed. A part
 /// of it then hangs and would not recover.
@@ -367,14 +370,12 @@ pub(crate) fn lost_lock_holders(directory: &Path) -> io::Result<Vec<deleted::Hel
 }
 
 /// Waits until a killed process has released its device and lock, which its successor needs. Gives
-/// up after 2 s.
-async fn wait_for_exit(process: u32) {
-    let process = Path::new("/proc").join(process.to_string());
-    for _ in 0..END_TRIES {
-        if !process.exists() {
-            return;
-        }
-        sleep(END_PAUSE).await;
+/// up after 2 s. It does not wait for the reaping, with which the host's init may take its time.
+async fn wait_for_exit(pid: u32) {
+    if let Some(Ok(process)) = Pid::from_raw(pid.cast_signed()).map(Process::open)
+        && timeout(END_TIMEOUT, process.ended()).await.is_err()
+    {
+        tracing::debug!(pid, "the last shoal net process has not exited yet");
     }
 }
 
@@ -407,7 +408,7 @@ impl NetCommand {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustix::process::{Pid, Signal, kill_process};
+    use rustix::process::{Signal, kill_process};
     use shoal_net::NetStatus;
     use shoal_test_support::{timing, until};
     use std::{
