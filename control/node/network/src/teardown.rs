@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::{Context, Result};
 use shoal_common::boxed;
-use shoal_http::Proxy;
+use shoal_http::{Launch, Proxy};
 use shoal_lb::Lb;
 use shoal_links::{Links, NetNs, VETH_PREFIX, namespaces};
 use shoal_net::NetClient;
@@ -28,7 +28,10 @@ pub async fn tear_down(exec_root: &Path, bpf_root: &Path) -> Result<()> {
         tracing::warn!(%error, "the shoal net process does not stop and is killed");
         client.process().start_kill().context("kill the shoal net process")?;
     }
-    Proxy::new(launch(exec_root, None)).stop().await;
+    let ingress = launch(exec_root, None);
+    let mesh = Launch { socket: exec_root.join("mesh.sock"), ..ingress.clone() };
+    Proxy::new(ingress).stop().await;
+    Proxy::new(mesh).stop().await;
     // The programs end before the links that they forward packets to.
     block_in_place(|| Lb::release(bpf_root))?;
     let links = Links::new()?;
