@@ -113,5 +113,5 @@ pub use shoal_maps::{
     EventHook, EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS, INTERNAL, MAX_HOST_PORTS,
     MAX_HTTP_PORTS, MAX_WATCHED_NAMES, RESPONSE_FIRST_US, Reach, ResponseKey, ResponseStats,
     SeenKey, SeenKind, TcpSide, TcpStats, Traffic, Watch, firewall as firewall_tags, id,
-    plain as plain_packets,
+    plain as plain_packets, port_address, relay_stand_in,
 };

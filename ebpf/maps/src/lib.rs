@@ -110,7 +110,7 @@ pub use segment::{
 pub use service::{
     ANY_V4, ANY_V6, BACKEND_GROUP, Backend, BackendGroup, BackendKey, BackendStats, CachedSocket,
     CountedTask, IngressTask, MAX_CATCH_UP, PortKey, PublishedPort, SocketVip, Traffic, Vip,
-    backend_seal, port_address,
+    backend_seal, port_address, relay_stand_in,
 };
 pub use tail_calls::{
     ANSWER, AnswerKind, EGRESS, FLOOD, FROM_PLAIN, GROUP, ICMP_CONTAINER, ICMP_OVERLAY,

@@ -148,6 +148,15 @@ pub const fn port_address(address: &Address) -> u32 {
     mix(mix(first) ^ second) as u32 | 1
 }
 
+/// The loopback address at which a port is published whose owner has no IPv6, but has published it on
+/// one IPv6 address. The daemon relays clients there. `on` is the [`port_address`] of that IPv6
+/// address: each has its own stand-in, since each may lead to another container.
+#[inline(always)]
+pub const fn relay_stand_in(on: u32) -> [u8; 4] {
+    let [a, b, c, _] = on.to_be_bytes();
+    [127, a | 0x80, b, c & 0x7f]
+}
+
 /// [`port_address`] of `0.0.0.0`, which stands for all IPv4 addresses.
 pub const ANY_V4: u32 = port_address(&Address::v4([0; 4]));
 /// [`port_address`] of `::`, which stands for all IPv6 addresses.

@@ -3,7 +3,10 @@
 //!
 //! Only packets for published ports get here. The ports at which nodes talk to each other are never
 //! published, so no list cuts a node off.
-use shoal_maps::{ANY_V4, DropReason, HOST_TASK, PortKey, PublishedPort, port_address};
+use shoal_maps::{
+    ANY_V4, ANY_V6, Address, DropReason, HOST_TASK, PortKey, PublishedPort, port_address,
+    relay_stand_in,
+};
 
 use crate::{
     Refusal,
@@ -68,9 +71,18 @@ fn list_of(packet: &Packet<'_>, port: &PublishedPort) -> Option<u64> {
         return Some(port.service);
     }
     let key = PortKey::new(packet.destination_port, packet.protocol);
-    match ports::on_address(port_address(&packet.destination), !packet.v6, key) {
-        Some(port) => Some(port.service),
-        // The daemon relays clients with IPv6 to a container that has none.
-        None => found!(PORTS, &PortKey { address: ANY_V4, ..key }).map(|port| port.service),
+    let called = port_address(&packet.destination);
+    if let Some(port) = ports::on_address(called, !packet.v6, key) {
+        return Some(port.service);
     }
+    // The daemon relays clients with IPv6 to a container that has none. Its port is on the called
+    // address's stand-in, on the stand-in for all IPv6 addresses, or on all IPv4 addresses.
+    if !packet.v6 {
+        return None;
+    }
+    let list_at =
+        |address: u32| found!(PORTS, &PortKey { address, ..key }).map(|port| port.service);
+    list_at(port_address(&Address::v4(relay_stand_in(called))))
+        .or_else(|| list_at(const { port_address(&Address::v4(relay_stand_in(ANY_V6))) }))
+        .or_else(|| list_at(ANY_V4))
 }

@@ -6,7 +6,8 @@ use aya::{
     maps::{Array, LpmTrie},
 };
 use shoal_maps::{
-    ADMITTED, BanEnd, ClientBits, ClientKey, DropReason, HAS_BANS, HAS_CLIENT_RULES, REFUSED,
+    ADMITTED, ANY_V6, BanEnd, ClientBits, ClientKey, DropReason, HAS_BANS, HAS_CLIENT_RULES,
+    REFUSED, port_address, relay_stand_in,
 };
 use shoal_packet_tests::{Bench, Family, Frame, Tables, in_both_families};
 
@@ -104,11 +105,16 @@ in_both_families! {
 fn a_client_is_checked_before_the_host_relays_it_to_a_container_without_ipv6() {
     shoal_packet_tests::isolated(|| {
         let (mut bench, f) = (uplink(Family::V6), Family::V6);
-        bench.tables.host_port_on([0_u8; 4].into(), 9_000, TCP, 80, (Family::V4.app(2), 2));
         ban(&mut bench.tables, f.outside(9), 0, u64::MAX);
         rule(&mut bench.tables, 2, f.outside(10), 0, REFUSED);
-        bench.expect_drop(&syn(f, 9, 9_000), DropReason::Banned);
-        bench.expect_drop(&syn(f, 10, 9_000), DropReason::ClientRefused);
-        bench.expect_pass(&syn(f, 11, 9_000).ethernet());
+        let on_all = [0_u8; 4];
+        let on_all_ipv6 = relay_stand_in(ANY_V6);
+        let on_one = relay_stand_in(port_address(&f.outside(1).into()));
+        for (port, on) in (9_000..).zip([on_all, on_all_ipv6, on_one]) {
+            bench.tables.host_port_on(on.into(), port, TCP, 80, (Family::V4.app(2), 2));
+            bench.expect_drop(&syn(f, 9, port), DropReason::Banned);
+            bench.expect_drop(&syn(f, 10, port), DropReason::ClientRefused);
+            bench.expect_pass(&syn(f, 11, port).ethernet());
+        }
     });
 }

@@ -13,7 +13,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use std::{
     collections::BTreeMap,
     io,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -37,10 +37,9 @@ const IDLE: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The loopback address at which the programs publish a port that its owner has published on an IPv6
-/// address alone. Each address has its own, since each may lead to another container.
+/// address alone.
 pub(crate) fn stand_in(address: Ipv6Addr) -> Ipv4Addr {
-    let [a, b, c, ..] = shoal_lb::id(&address.to_string()).to_be_bytes();
-    Ipv4Addr::new(127, a | 0x80, b, c & 0x7f)
+    shoal_lb::relay_stand_in(shoal_lb::port_address(&IpAddr::V6(address).into())).into()
 }
 
 /// Takes a port on one IPv6 address of the host or on all, and relays its clients. The caller keeps
