@@ -83,6 +83,9 @@ pub struct NodeSettings {
 pub struct MasqueradeSettings {
     /// Index of the programs' end of the host veth.
     pub host_veth_ifindex: u32,
+    /// Index of the host's end of that veth, if it is among `egress_interfaces`. Containers cannot use
+    /// its routes.
+    pub inward_ifindex: Option<u32>,
     /// First source port for flows whose own is not free.
     pub first_port: u16,
     /// Number of ports.

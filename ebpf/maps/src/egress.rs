@@ -142,7 +142,10 @@ pub struct EgressInterface {
     /// Source address of packets that leave by the interface, unless their route has another one.
     pub address: Address,
     /// Bytes of the interface's link header: 14 (Ethernet) or 0.
-    pub link_header: u32,
+    pub link_header: u16,
+    /// 1 for the host's end of the host veth. It can serve as the uplink of the host's own packets,
+    /// but its routes lead back to containers, so no container's packet may follow them.
+    pub is_inward: u16,
     /// The interface's MTU, bytes; 0: unknown, and then no packet is too big.
     pub mtu: u32,
 }

@@ -223,7 +223,8 @@ impl Tables {
     /// Adds an egress interface with the node's address.
     pub fn egress_interface(&mut self, ifindex: u32, address: IpAddr) {
         let version = if address.is_ipv4() { 4 } else { 6 };
-        let value = EgressInterface { address: address.into(), link_header: 14, mtu: 0 };
+        let value =
+            EgressInterface { address: address.into(), link_header: 14, is_inward: 0, mtu: 0 };
         self.insert("EGRESS_LINKS", EgressInterfaceKey { ifindex, version }, value);
     }
 

@@ -279,8 +279,7 @@ fn exit_by_route(
     let size = if too_big::may_be_fragmented(packet) { ANY_SIZE } else { too_big::size(packet) };
     match route.follow(packet, size)? {
         Found::TooBig(mtu) => Err(tail_calls::too_big(packet, mtu)),
-        // The host's routes to containers lead to no such interface.
-        Found::Interface(ifindex) if route::egress_interface(ifindex, packet.v6).is_some() => {
+        Found::Interface(ifindex) if route::leads_out(ifindex, packet.v6) => {
             if let Some(mtu) = link_mtu::exceeded(packet, ifindex)? {
                 return Err(tail_calls::too_big(packet, mtu));
             }

@@ -273,6 +273,13 @@ pub(crate) fn egress_interface(ifindex: u32, v6: bool) -> Option<&'static Egress
     found!(EGRESS_LINKS, &EgressInterfaceKey { ifindex, version: if v6 { 6 } else { 4 } })
 }
 
+/// Whether a container's packet may leave by this interface. The host's routes to containers lead to
+/// none that it may, since they would connect networks that are isolated from each other.
+#[inline(always)]
+pub(crate) fn leads_out(ifindex: u32, v6: bool) -> bool {
+    egress_interface(ifindex, v6).is_some_and(|interface| interface.is_inward == 0)
+}
+
 /// Bytes of the link header on the packet's interface.
 #[inline(always)]
 pub(crate) fn link_header(ctx: &TcContext) -> u32 {

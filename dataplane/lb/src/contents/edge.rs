@@ -12,7 +12,7 @@ use std::{
 };
 
 /// Bytes of an Ethernet header (IEEE 802.3).
-const ETHERNET_HEADER: u32 = 14;
+const ETHERNET_HEADER: u16 = 14;
 /// See [`EgressInterface::mtu`].
 const UNKNOWN_MTU: u32 = 0;
 /// Every interface reaches these without a route (RFC 3927, RFC 4291).
@@ -108,7 +108,9 @@ fn add_masquerade(c: &mut Contents, settings: &MasqueradeSettings) {
             c.masquerade.smallest_mtu = c.masquerade.smallest_mtu.min(mtu);
         }
         let address = interface.address.into();
-        let value = EgressInterface { address, link_header, mtu: mtu.unwrap_or(UNKNOWN_MTU) };
+        let is_inward = (settings.inward_ifindex == Some(interface.ifindex)).into();
+        let value =
+            EgressInterface { address, link_header, is_inward, mtu: mtu.unwrap_or(UNKNOWN_MTU) };
         c.egress_interfaces
             .insert(EgressInterfaceKey { ifindex: interface.ifindex, version }, value);
         if interface.ifindex != settings.host_veth_ifindex {

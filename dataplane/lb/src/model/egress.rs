@@ -209,7 +209,7 @@ impl Run<'_> {
         if let Some(mtu) = self.exceeds(packet, route.mtu) {
             return self.too_big(packet, mtu).map(Exit::Answered);
         }
-        if self.egress_interface(route.ifindex, packet.v6).is_none() {
+        if self.egress_interface(route.ifindex, packet.v6).is_none_or(|by| by.is_inward != 0) {
             return no_route();
         }
         if let Some(mtu) = self.exceeds_link(packet, route.ifindex) {

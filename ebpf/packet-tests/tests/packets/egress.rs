@@ -258,6 +258,17 @@ in_both_families! {
         bench.tables.hash::<_, shoal_maps::EgressInterface>("EGRESS_LINKS").remove(&key).unwrap();
         bench.expect_refusal(&Frame::syn((f.app(2), 4_000), (far(f), 443), 1_380), DropReason::Unroutable);
     }
+    fn containers_cannot_follow_the_hosts_routes_to_other_containers(f) {
+        let mut bench = bench(f, 100);
+        let syn = |port| Frame::syn((f.app(2), port), (far(f), 443), 1_380);
+        bench.run(&syn(4_000)).redirected();
+        let version = if f == Family::V4 { 4 } else { 6 };
+        let key = shoal_maps::EgressInterfaceKey { ifindex: bench.other, version };
+        let mut links = bench.tables.hash::<_, shoal_maps::EgressInterface>("EGRESS_LINKS");
+        let outward = links.get(&key, 0).unwrap();
+        links.insert(key, shoal_maps::EgressInterface { is_inward: 1, ..outward }, 0).unwrap();
+        bench.expect_refusal(&syn(4_001), DropReason::Unroutable);
+    }
     fn a_protocol_that_cannot_be_masqueraded_is_unroutable(f) {
         let mut bench = bench(f, 100);
         let sent = Frame::udp((f.app(2), 4_000), (far(f), 53)).ethernet();

@@ -16,7 +16,12 @@ const UDP: u8 = 17;
 const NARROW: usize = 1_300;
 
 fn narrow(f: Family) -> EgressInterface {
-    EgressInterface { address: f.outside(1).into(), link_header: 14, mtu: NARROW as u32 }
+    EgressInterface {
+        address: f.outside(1).into(),
+        link_header: 14,
+        is_inward: 0,
+        mtu: NARROW as u32,
+    }
 }
 
 /// The largest segment that fits.

@@ -99,6 +99,7 @@ impl Plane {
             let own: Vec<_> = of_uplink.map(|w| interface(own_ifindex, w.address, true)).collect();
             interfaces.extend(own);
         }
+        let is_inward = own_ifindex != uplink.ifindex || uplink.ifname == HOST_VETH_PEER;
         interfaces.extend(TASKS_AT_HOST.map(|address| interface(host_veth_ifindex, address, true)));
         let (first_port, ports) = local_ports();
         let own = self.read_own_settings(&routes.of_own_links).await?;
@@ -127,6 +128,7 @@ impl Plane {
         let masquerade = MasqueradeSettings {
             ipsec: ipsec.map(|(to, is_encrypted)| ((to.ip(), to.prefix()), is_encrypted)).collect(),
             host_veth_ifindex,
+            inward_ifindex: is_inward.then_some(own_ifindex),
             first_port,
             ports,
             egress_interfaces: interfaces,

@@ -69,6 +69,19 @@ fn a_node_that_has_lost_its_address_uses_another_one_until_it_is_back() {
 }
 
 #[test]
+fn the_host_veth_is_no_exit_for_containers_while_it_serves_as_the_uplink() {
+    on_host("inward", async |dir| {
+        let plane = plane_of(&dir, PlaneNode::Alone);
+        let host_veth = plane.links.ensure_host_veth(shoal_lb::HOST_VETH_MACS).await.unwrap();
+        let inward = plane.links.host_veth_uplink().await.unwrap().ifindex;
+        let without_uplink = plane.read_host(host_veth).await.unwrap();
+        assert_eq!(without_uplink.masquerade.inward_ifindex, Some(inward));
+        add_uplink();
+        assert_eq!(plane.read_host(host_veth).await.unwrap().masquerade.inward_ifindex, None);
+    });
+}
+
+#[test]
 fn an_address_that_the_host_gets_without_a_route_is_noticed() {
     on_host("address", async |dir| {
         add_uplink();
