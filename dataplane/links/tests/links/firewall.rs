@@ -62,7 +62,11 @@ fn copies() -> u64 {
 /// Sends one tagged packet, and checks that it is copied once and that no server gets the copy.
 fn assert_one_copy(to: &str) {
     let to: SocketAddr = to.parse().unwrap();
-    let server = UdpSocket::bind("[::]:9").unwrap();
+    let server = Socket::new(Domain::IPV6, Type::DGRAM, None).unwrap();
+    // A child of another test may hold the last call's socket until it has started its program.
+    server.set_reuse_address(true).unwrap();
+    server.bind(&"[::]:9".parse::<SocketAddr>().unwrap().into()).unwrap();
+    let server = UdpSocket::from(server);
     server.set_read_timeout(Some(PATIENCE)).unwrap();
     let before = copies();
     let client = Socket::new(Domain::for_address(to), Type::DGRAM, None).unwrap();
