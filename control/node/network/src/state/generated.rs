@@ -62,7 +62,7 @@ impl Node {
             awaited: BTreeMap::new(),
         };
         let labels = serde_json::json!({
-            "shoal.policy.allow-to": "192.0.2.9",
+            shoal_labels::ALLOW_TO: "192.0.2.9",
             shoal_labels::ALLOW_CLIENTS: "192.0.2.7",
         });
         node.state.handle_task_policies(&assigned(Some(labels.clone())));
