@@ -114,7 +114,7 @@ pub fn set_precedence_over_nat(tag: Option<PriorityTag>) -> Result<(), LinksErro
 /// A set of Shoal's rules.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RuleSet {
-    /// Those of [`set_firewall_rules`].
+    /// The rules of [`set_firewall_rules`].
     PublishedPorts,
     /// The one of [`set_precedence_over_nat`].
     Precedence,

@@ -125,7 +125,7 @@ pub(crate) struct NodeState {
     pub(crate) configurations: Vec<Configuration>,
     /// The lists of clients of this node's tasks, by their ids.
     task_clients: BTreeMap<String, ClientPolicy>,
-    /// Those of the table's services with ports in the routing mesh, by their ids.
+    /// The table's services that have ports in the routing mesh, by their ids.
     service_clients: BTreeMap<String, ClientPolicy>,
     /// What this node's tasks may reach outside the cluster.
     pub(crate) policies: TaskPolicies,
@@ -356,7 +356,7 @@ impl NodeState {
         let others = self.node.addresses.iter().copied();
         // They differ only if the host has lost the address that other nodes know.
         let first = self.uplink_address.into_iter().chain(self.data_path_addr);
-        // A loopback address would be the container's own. Those of the host veth are containers'.
+        // A loopback address would be the container's own. The host veth's addresses are containers'.
         first.chain(others).find(|a| !a.is_loopback() && !HOST_VETH_ADDRESSES.contains(a))
     }
 

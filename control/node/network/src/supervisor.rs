@@ -226,7 +226,7 @@ impl NetSupervisor {
     async fn end_unreachable(&self) -> io::Result<()> {
         let Some(directory) = value(&self.command.program, RUNTIME) else { return Ok(()) };
         for holder in lost_lock_holders(Path::new(directory))? {
-            // It may just have ended by itself.
+            // It may already have exited.
             let Ok(process) = Process::open(holder.pid) else { continue };
             self.record_loss(process.pid(), "its socket was deleted");
             process.kill().await;

@@ -140,7 +140,7 @@ fn end_holder_of(path: &Path) -> Result<()> {
             return Ok(());
         };
         if let Some(pid) = held.pid {
-            // It may just have ended by itself.
+            // It may already have exited.
             let _ = kill_process(pid, Signal::KILL);
         }
         thread::sleep(END_PAUSE);

@@ -95,7 +95,8 @@ impl Plane {
         if ejections.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let (desired, now) = (self.core.read(), now());
+        let desired = self.core.read();
+        let now = now();
         let states = task_states(&desired.table, &desired.node, &desired.local);
         let ports = desired.table.services.iter().flat_map(|service| {
             let backends = states.of(service).with_state(TrafficState::Serving);

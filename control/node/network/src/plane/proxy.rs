@@ -319,7 +319,8 @@ impl Plane {
     }
 
     fn proxy_address(&self) -> Option<(TableNetwork, NetAddresses)> {
-        let (id, table) = (self.proxy_id(), Arc::clone(&self.core.read().table));
+        let id = self.proxy_id();
+        let table = Arc::clone(&self.core.read().table);
         let proxy = table.services.get(&id)?;
         let at = proxy.tasks.first()?.networks.first()?;
         let ingress = table.networks.get(&at.network_id)?;
