@@ -15,6 +15,8 @@ pub(crate) struct TableChange {
     pub(crate) generation: u64,
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) mtu: u32,
+    #[serde(default)]
+    pub(crate) uplink_mtu: Option<u32>,
     peers: ListChange<NetPeer>,
     pub(crate) names: NameChange,
     pub(crate) zone: ZoneChange,
@@ -101,6 +103,7 @@ impl NetTable {
             generation,
             addresses,
             mtu,
+            uplink_mtu,
             peers,
             names,
             zone,
@@ -112,6 +115,7 @@ impl NetTable {
             generation: *generation,
             addresses: addresses.clone(),
             mtu: *mtu,
+            uplink_mtu: *uplink_mtu,
             no_relay: *no_relay,
             peers: ListChange::between(&self.peers, peers, of_peer),
             names: self.names.change_to(names),
@@ -127,6 +131,7 @@ impl NetTable {
             generation,
             addresses,
             mtu,
+            uplink_mtu,
             peers,
             names,
             zone,
@@ -135,6 +140,7 @@ impl NetTable {
             no_relay,
         } = change;
         (self.generation, self.addresses, self.mtu) = (generation, addresses, mtu);
+        self.uplink_mtu = uplink_mtu;
         self.no_relay = no_relay;
         peers.apply(&mut self.peers, of_peer);
         self.names.apply(names);

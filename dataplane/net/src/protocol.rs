@@ -22,6 +22,9 @@ pub struct NetTable {
     pub addresses: Vec<IpAddr>,
     /// MTU of the overlay device, bytes.
     pub mtu: u32,
+    /// MTU of the uplink, bytes. Earlier versions do not send it.
+    #[serde(default)]
+    pub uplink_mtu: Option<u32>,
     /// The other nodes.
     pub peers: Vec<NetPeer>,
     /// DNS names by network.

@@ -59,6 +59,11 @@ pub trait Engine: Send + Sync {
     }
     /// The device has another MTU, in bytes: 1280 to 65000. Starts a measurement of all paths.
     fn set_mtu(&self, mtu: u32) -> Result<(), OverlayError>;
+    /// Sets the MTU of the uplink, in bytes, and tells the peers. The kernel's WireGuard leaves it to
+    /// their probes.
+    fn set_link_mtu(&self, _mtu: u32) -> Result<(), OverlayError> {
+        Ok(())
+    }
     /// Sets whether this node forwards datagrams between its peers. The kernel's WireGuard never does.
     fn set_relaying(&self, _relays: bool) {}
     /// The connections to peers that UDP does not reach. The kernel's WireGuard has none.
@@ -451,6 +456,12 @@ impl Engine for UserspaceEngine {
         let mtu = check_mtu(mtu)?;
         self.tell_lane(LaneMessage::SetMtu(mtu));
         let sent = self.peers().broadcast(|| WorkerMessage::SetMtu(mtu));
+        sent.map_err(|WorkerEnded| OverlayError::Stopped(self.device().into()))
+    }
+
+    fn set_link_mtu(&self, mtu: u32) -> Result<(), OverlayError> {
+        // Loopback's MTU is 65,536, but no IP packet is that long.
+        let sent = self.peers().set_link_mtu(u16::try_from(mtu).unwrap_or(u16::MAX));
         sent.map_err(|WorkerEnded| OverlayError::Stopped(self.device().into()))
     }
 

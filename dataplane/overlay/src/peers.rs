@@ -4,6 +4,7 @@
 pub(crate) mod announcement;
 pub(crate) mod echo;
 pub(crate) mod health;
+pub(crate) mod link_mtu;
 pub(crate) mod liveness;
 pub(crate) mod nat;
 pub(crate) mod path;
@@ -100,6 +101,8 @@ pub(crate) struct PeerTable {
     /// The last route of packets from the kernel, and that of packets from peers.
     last_routes: [LastRoute; 2],
     device_mtu: u16,
+    /// The MTU of this node's uplink.
+    link_mtu: u16,
     /// This node's overlay address, if it is known.
     own_address: Option<Ipv4Addr>,
     last_source: Option<timers::Source>,
@@ -148,6 +151,7 @@ impl PeerTable {
             routes: Arc::default(),
             last_routes: Default::default(),
             device_mtu,
+            link_mtu: link_mtu::ETHERNET_MTU,
             own_address: None,
             last_source: None,
             next_source_check: Instant::now(),
@@ -181,6 +185,13 @@ impl PeerTable {
         }
     }
 
+    /// This node's uplink has another MTU. Only the first worker needs it.
+    pub(crate) fn set_link_mtu(&mut self, mtu: u16, now: Instant) {
+        if std::mem::replace(&mut self.link_mtu, mtu) != mtu {
+            self.change_all(|session| session.set_link_mtu(mtu, now));
+        }
+    }
+
     fn change_all(&mut self, mut change: impl FnMut(&mut PeerSession)) {
         for (peer, session) in &mut self.sessions {
             change(session);
@@ -211,6 +222,7 @@ impl PeerTable {
                 session.set_keepalive(peer.keepalive);
                 session.set_behind_nat(self.is_behind_nat);
                 session.set_device_mtu(self.device_mtu);
+                session.set_link_mtu(self.link_mtu, self.last_tick);
                 peer.endpoint.into_iter().for_each(|endpoint| session.set_endpoint(endpoint));
             }
             if self.is_first

@@ -273,6 +273,7 @@ impl Worker {
                     context.device_mtu = mtu.into();
                     context.peers.set_device_mtu(mtu);
                 }
+                WorkerMessage::SetLinkMtu(mtu) => context.peers.set_link_mtu(mtu, now),
                 WorkerMessage::SetAvailable(peer, is_available) => {
                     context.peers.set_available(peer, is_available);
                 }

@@ -103,7 +103,6 @@ pub(crate) struct NodeState {
     /// The address that other nodes know in its place, if a router translates it.
     pub(crate) public_address: Option<IpAddr>,
     pub(crate) uplink: Option<String>,
-    pub(crate) uplink_mtu: u32,
     /// Why the XDP program does not run in the uplink's driver.
     pub(crate) xdp_problem: Option<XdpProblem>,
     /// The node's address on the uplink.
@@ -174,7 +173,6 @@ impl NodeState {
             data_path_addr,
             public_address: None,
             uplink: None,
-            uplink_mtu: 0,
             xdp_problem: None,
             uplink_address: None,
             silent_since: BTreeMap::new(),

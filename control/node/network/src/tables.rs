@@ -145,6 +145,8 @@ pub(crate) struct NodeLinks {
     /// Index of the veth for calls between nodes; 0: there is none.
     pub(crate) control_ifindex: u32,
     pub(crate) overlay_mtu: u32,
+    /// 0 until the host has been read.
+    pub(crate) uplink_mtu: u32,
     pub(crate) label_key: u64,
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) masquerade: Option<MasqueradeSettings>,
@@ -477,6 +479,7 @@ pub(crate) fn net_table(
         generation,
         addresses: table.overlay.map(IpAddr::V4).into_iter().collect(),
         mtu: node.overlay_mtu,
+        uplink_mtu: (node.uplink_mtu > 0).then_some(node.uplink_mtu),
         peers: peers.collect(),
         names,
         zone: PublicZone::default(),

@@ -30,6 +30,7 @@ fn table(peers: Vec<NetPeer>, tasks: &[&str]) -> NetTable {
     }
     NetTable {
         generation: peers.len() as u64,
+        uplink_mtu: Some(1_300 + tasks.len() as u32),
         peers,
         zone,
         endpoints: tasks.iter().map(endpoint).collect(),

@@ -72,6 +72,7 @@ impl Process {
     pub(super) async fn apply(&self, table: NetTable) -> Result<u64, TableError> {
         let mut state = self.state.lock().await;
         self.set_device(&mut state, table.generation, table.mtu, &table.addresses).await?;
+        table.uplink_mtu.map_or(Ok(()), |mtu| self.engine.set_link_mtu(mtu))?;
         self.engine.set_relaying(!table.no_relay);
         self.set_peers(&table.peers, &table.addresses)?;
         self.names.set_policies(&table.policies)?;
@@ -92,6 +93,9 @@ impl Process {
             return Err(TableError::OtherBase);
         }
         self.set_device(&mut state, change.generation, change.mtu, &change.addresses).await?;
+        if change.uplink_mtu != state.table.uplink_mtu {
+            change.uplink_mtu.map_or(Ok(()), |mtu| self.engine.set_link_mtu(mtu))?;
+        }
         if change.no_relay != state.table.no_relay {
             self.engine.set_relaying(!change.no_relay);
         }

@@ -172,6 +172,19 @@ impl PathProber {
         self.last_start = None;
     }
 
+    /// A link of the path has another MTU, so replies to earlier probes prove nothing. `lower`: the
+    /// path MTU until the next measurement, if the link is narrower than the path was.
+    pub(crate) fn handle_link_change(&mut self, lower: Option<u16>, now: Instant) {
+        self.report.mtu = lower.or(self.report.mtu);
+        self.finished = None;
+        self.has_late_reply = false;
+        self.unanswered_checks = 0;
+        self.last_start = None;
+        if let Some(measurement) = self.measurement.take() {
+            self.start_with(measurement.depth, now);
+        }
+    }
+
     /// The peer responds again, so a failed measurement is repeated soon.
     pub(crate) fn handle_recovery(&mut self) {
         self.failures = self.failures.min(1);

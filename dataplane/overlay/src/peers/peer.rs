@@ -210,6 +210,11 @@ impl PeerRecord {
         self.latest.lock().path = Some((path, started));
     }
 
+    /// Lowers the path MTU until the next measurement.
+    pub(crate) fn set_path_mtu(&self, mtu: u16) {
+        self.path_mtu.store(mtu, Ordering::Relaxed);
+    }
+
     pub(crate) fn path_mtu(&self) -> Option<usize> {
         Some(self.path_mtu.load(Ordering::Relaxed).into()).filter(|mtu| *mtu > 0)
     }

@@ -3,6 +3,7 @@
 mod demand;
 pub(crate) mod endpoint;
 mod handshake;
+mod links;
 mod measuring;
 pub(crate) mod shaping;
 mod timers;
@@ -20,6 +21,7 @@ use crate::{
         announcement::WorkerAnnouncement,
         echo::{ICMP, OverlayAddresses, REQUEST},
         health::ReplyTimes,
+        link_mtu::{LinkMessage, LinkNotice},
         liveness::Liveness,
         nat::Nat,
         path::PathProber,
@@ -125,6 +127,9 @@ pub(crate) struct PeerSession {
     carried_packets: bool,
     /// Set only at the first worker. Used only if the overlay addresses are known.
     path: Option<PathProber>,
+    link_notice: LinkNotice,
+    /// The MTU of the peer's uplink in its last notice.
+    peer_link_mtu: Option<u16>,
     cadence: Cadence,
     nat: Nat,
     path_state: endpoint::PathState,
@@ -166,6 +171,8 @@ impl PeerSession {
             has_announced: false,
             carried_packets: false,
             path: None,
+            link_notice: LinkNotice::default(),
+            peer_link_mtu: None,
             cadence: Cadence::default(),
             nat: Nat::default(),
             path_state: endpoint::PathState::default(),
@@ -452,6 +459,10 @@ impl PeerSession {
             return Consumed::Yes;
         }
         if addresses.is_reply(packet) {
+            return Consumed::Yes;
+        }
+        if let Some(message) = LinkMessage::parse(packet, addresses) {
+            self.handle_link_message(message, out, drops, now);
             return Consumed::Yes;
         }
         match (probe::parse(packet, addresses), self.endpoint) {

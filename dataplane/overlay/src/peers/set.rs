@@ -36,6 +36,8 @@ pub(crate) enum WorkerMessage {
     SetRoutes(Arc<Routes>),
     /// The device has another MTU.
     SetMtu(u16),
+    /// The uplink has another MTU. For the first worker.
+    SetLinkMtu(u16),
     /// Whether a peer has a worker with the receiver's number. This ends the present session with
     /// the peer. A new one is created when it is needed.
     SetAvailable(u32, bool),
@@ -436,6 +438,11 @@ impl PeerSet {
             true => Ok(()),
             false => Err(WorkerEnded),
         }
+    }
+
+    pub(crate) fn set_link_mtu(&self, mtu: u16) -> Result<(), WorkerEnded> {
+        let sent = self.workers[0].sender.send(WorkerMessage::SetLinkMtu(mtu));
+        sent.then_some(()).ok_or(WorkerEnded)
     }
 
     /// Public keys of the unresponsive peers, in order.

@@ -126,7 +126,7 @@ impl Plane {
         let desired = self.core.read();
         let known = desired.public_address.or(desired.data_path_addr);
         let address = desired.uplink_address.filter(|used| Some(*used) == known)?;
-        let mtu = desired.uplink_mtu.saturating_sub(overhead(address.is_ipv6()));
+        let mtu = desired.node.uplink_mtu.saturating_sub(overhead(address.is_ipv6()));
         Some(Settings {
             own: SocketAddr::new(address, trust.trusted.port),
             overlay: next.table.overlay?,

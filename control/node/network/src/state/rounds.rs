@@ -311,7 +311,8 @@ impl NodeState {
         node.outer_ifindex = host.uplink.ifindex;
         node.overlay_mtu = overlay_mtu(host.uplink.mtu);
         node.addresses.clone_from(&host.addresses);
-        if self.uplink_mtu != host.uplink.mtu {
+        node.uplink_mtu = host.uplink.mtu;
+        if self.node.uplink_mtu != host.uplink.mtu {
             tracing::debug!(
                 mtu = node.overlay_mtu,
                 uplink = host.uplink.ifname,
@@ -321,12 +322,10 @@ impl NodeState {
         }
         let is_same = self.node == node
             && self.uplink.as_ref() == Some(&host.uplink.ifname)
-            && self.uplink_mtu == host.uplink.mtu
             && self.uplink_address == Some(host.address);
         let was_lost = self.has_lost_address();
         self.node = node;
         self.uplink = Some(host.uplink.ifname.clone());
-        self.uplink_mtu = host.uplink.mtu;
         self.uplink_address = Some(host.address);
         if !is_same && !self.agenda.round.is_awaited {
             self.request_tables();

@@ -36,6 +36,7 @@ impl PeerSession {
             self.prepare(out, now);
         }
         self.announce(node, out, drops, now);
+        self.tell_link_mtu(out, drops, now);
         self.send_probes(unfragmented, drops, now);
         if std::mem::take(&mut self.sent_since_tick) {
             self.last_sent = Some(now);
@@ -63,6 +64,7 @@ impl PeerSession {
             || self.handshakes.deferred.is_some()
             || self.is_watched()
             || self.is_announcing(now)
+            || self.is_telling_link_mtu(now)
             || self.is_measuring(now);
         if is_busy {
             return Some(now);

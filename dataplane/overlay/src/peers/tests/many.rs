@@ -359,3 +359,41 @@ fn late_peers_mean_overload_until_they_are_prompt_and_silent_peers_do_not() {
     talk(&mut star, 22);
     assert_eq!(star.nodes[HUB].peers.node.budget.slowdown(), 1);
 }
+
+#[test]
+fn a_peer_with_traffic_learns_a_lower_mtu_at_once_and_a_higher_one_by_probes() {
+    let mut star = Star::new(10).without_rotation();
+    star.send(HUB, 1, 1_380);
+    star.pass(4);
+    let path_mtu = |star: &Star| star.records[&1].path_mtu().unwrap();
+    assert_eq!(path_mtu(&star), 1_420);
+    star.max_datagram = 1_300 - 28;
+    star.nodes[1].peers.set_link_mtu(1_300, Instant::now());
+    star.pass(1);
+    assert_eq!(path_mtu(&star), 1_220);
+    star.pass(4);
+    assert!((1_224..=1_240).contains(&path_mtu(&star)), "{}", path_mtu(&star));
+
+    // Another link of the path stays narrow.
+    star.max_datagram = 1_350 + 32;
+    star.nodes[1].peers.set_link_mtu(1_500, Instant::now());
+    for _ in 0..5 {
+        star.pass(1);
+        assert!(path_mtu(&star) <= 1_350, "{}", path_mtu(&star));
+    }
+    assert!(path_mtu(&star) > 1_330, "{}", path_mtu(&star));
+}
+
+#[test]
+fn an_idle_peer_learns_a_lower_mtu_only_with_its_next_traffic() {
+    let mut star = Star::new(10).without_rotation();
+    star.send(HUB, 1, 1_380);
+    star.pass(60);
+    star.max_datagram = 1_300 - 28;
+    star.nodes[1].peers.set_link_mtu(1_300, Instant::now());
+    star.pass(5);
+    assert_eq!(star.records[&1].path_mtu(), Some(1_420));
+    star.send(HUB, 1, 10);
+    star.pass(1);
+    assert_eq!(star.records[&1].path_mtu(), Some(1_220));
+}
