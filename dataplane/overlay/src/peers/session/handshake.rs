@@ -160,8 +160,8 @@ impl PeerSession {
     ) -> Result<(), DropReason> {
         let room = out.room(RESPONSE_LEN).first_chunk_mut().expect("it has that length");
         self.tunnel.handle_initiation(initiation, room, now).map_err(reason)?;
+        // A peer that receives nothing begins handshakes too, so only its confirmation is a response.
         self.authentic(from, INITIATION_LEN);
-        self.liveness.received();
         self.send(RESPONSE_LEN, self.reply_address(from), out);
         Ok(())
     }

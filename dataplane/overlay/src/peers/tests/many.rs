@@ -397,3 +397,21 @@ fn an_idle_peer_learns_a_lower_mtu_only_with_its_next_traffic() {
     star.pass(1);
     assert_eq!(star.records[&1].path_mtu(), Some(1_220));
 }
+
+#[test]
+fn a_peer_whose_handshakes_arrive_but_that_receives_nothing_stays_unresponsive() {
+    let mut star = Star::new(10).without_rotation();
+    star.send(HUB, 1, 10);
+    star.pass(1);
+    star.blocked.insert(1);
+    star.send(HUB, 1, 10);
+    star.pass(2);
+    let Node { peers, out, .. } = &mut star.nodes[1];
+    peers.session_of(HUB as u32).unwrap().renew(out, Instant::now());
+    let received = star.status(1).rx_packets;
+    star.pass(1);
+    assert!(star.status(1).rx_packets > received && star.status(1).unresponsive);
+    star.blocked.clear();
+    star.pass(2);
+    assert!(!star.status(1).unresponsive);
+}
