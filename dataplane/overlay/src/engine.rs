@@ -22,6 +22,7 @@ use crate::{
     worker::{
         Threads, Worker, WorkerContext,
         channel::{MessageSender, channel},
+        delivery::Delivery,
         paths::{PathMessage, Paths},
         steering::steer,
         tun::{TunQueue, is_valid_name},
@@ -294,6 +295,7 @@ impl UserspaceEngine {
         };
         engine.spawn("overlay-hshake".into(), || handshake_thread.run())?;
         let worker_keys: Arc<[[u8; 32]]> = Arc::from(&public_keys[1..]);
+        let delivery = Delivery::default();
         let parts = queues.into_iter().zip(sockets).zip(receivers);
         for (number, ((tun, socket), messages)) in parts.enumerate() {
             let drops = Arc::clone(&engine.drops[number]);
@@ -306,6 +308,7 @@ impl UserspaceEngine {
             let worker = Worker::new(WorkerContext {
                 number,
                 tun,
+                delivery: delivery.clone(),
                 socket,
                 peers: PeerTable::new(key, number == 0, node, mtu, Arc::clone(&drops)),
                 drops,

@@ -6,6 +6,7 @@
 pub(crate) mod batch;
 pub(crate) mod channel;
 mod data_path;
+pub(crate) mod delivery;
 pub(crate) mod paths;
 mod polling;
 pub(crate) mod shaping;
@@ -75,6 +76,7 @@ pub(crate) struct Threads {
 pub(crate) struct WorkerContext {
     pub(crate) number: usize,
     pub(crate) tun: TunQueue,
+    pub(crate) delivery: delivery::Delivery,
     pub(crate) socket: Socket,
     pub(crate) peers: PeerTable,
     pub(crate) drops: Arc<Drops>,
@@ -93,6 +95,12 @@ pub(crate) struct WorkerContext {
     pub(crate) detours: Detours,
     /// Only the first worker has it.
     pub(crate) paths: Option<paths::Paths>,
+}
+
+impl WorkerContext {
+    fn can_deliver(&self) -> bool {
+        self.delivery.is_possible(&self.tun)
+    }
 }
 
 pub(crate) struct Worker {
@@ -280,6 +288,9 @@ impl Worker {
                 WorkerMessage::AddSession(peer, session) => {
                     context.peers.add_session(peer, *session, &mut data_path.out, now);
                 }
+                WorkerMessage::Initiation(..) if !context.can_deliver() => {
+                    context.drops.count(DropReason::DeviceRefused, 1);
+                }
                 WorkerMessage::Initiation(peer, from, initiation) => {
                     let out = &mut data_path.out;
                     context.peers.handle_initiation(peer, from, initiation, out, now);
@@ -369,7 +380,7 @@ impl Worker {
             self.next_tick = now + TICK;
             self.idle_until = None;
             self.data_path.tick();
-            if self.context.relay_state.hands_over {
+            if self.context.relay_state.hands_over || !self.context.can_deliver() {
                 return;
             }
             let WorkerContext { peers, socket, drops, .. } = &mut self.context;
@@ -409,9 +420,10 @@ impl Worker {
             self.next_liveness_check = None;
             return;
         }
+        // While the device is down, this node drops the peers' responses itself.
+        let is_late = now - due > CHECK_INTERVAL || !self.context.can_deliver();
         let WorkerContext { number, peers, socket, drops, threads, responsiveness_changed, .. } =
             &mut self.context;
-        let is_late = now - due > CHECK_INTERVAL;
         let (mut requested, out) = (Vec::new(), &mut self.data_path.out);
         let flush = |out: &mut Batch| socket.send(out, drops);
         let (is_waiting, changed) = peers.check_liveness(out, now, is_late, &mut requested, flush);

@@ -193,6 +193,9 @@ impl DataPath {
         at: Range<usize>,
         now: Instant,
     ) {
+        if !context.can_deliver() {
+            return context.drops.count(DropReason::DeviceRefused, 1);
+        }
         let start = at.start + HEADER;
         let (peers, out) = (&mut context.peers, &mut self.out);
         if let Some((len, checksums)) = peers.handle_datagram(from, &mut buf[at.clone()], out, now)
@@ -207,7 +210,7 @@ impl DataPath {
 
     /// Sends the replies to the network, and writes the decrypted packets in `buf` to the kernel.
     pub(crate) fn deliver(&mut self, context: &mut WorkerContext, buf: &mut [u8]) {
-        let WorkerContext { tun, peers, socket, drops, threads, merges, .. } = context;
+        let WorkerContext { tun, delivery, peers, socket, drops, threads, merges, .. } = context;
         socket.send(&mut self.out, drops);
         socket.send_unfragmented(&mut self.unfragmented);
         let (vnet_len, own_address) = (tun.vnet_len(), peers.own_address());
@@ -224,6 +227,7 @@ impl DataPath {
                 Err(error) => {
                     refused |= is_merged && error.kind() == io::ErrorKind::InvalidInput;
                     tracing::trace!(%error, "the device refused a packet");
+                    delivery.handle_error(&error);
                     drops.count(DropReason::DeviceRefused, 1);
                 }
             }

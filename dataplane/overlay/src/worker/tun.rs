@@ -6,6 +6,7 @@ use crate::{
     packet::vnet::{PLAIN_LEN, TUNNEL_LEN},
 };
 use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
     fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
     fs::{Mode, OFlags},
 };
@@ -114,6 +115,14 @@ impl TunQueue {
     /// Whether the device accepts UDP GSO packets.
     pub(crate) fn udp_offload(&self) -> bool {
         self.udp_offload
+    }
+
+    /// Whether the device is up. The driver reports a queue as writable only then.
+    pub(crate) fn is_up(&self) -> bool {
+        let mut queue = [PollFd::new(&self.fd, PollFlags::OUT)];
+        // After an error the next write shows the truth.
+        poll(&mut queue, Some(&Timespec::default())).is_err()
+            || queue[0].revents().contains(PollFlags::OUT)
     }
 
     /// Reads one packet with its header. None when the queue is empty or the device is gone.
