@@ -1,4 +1,5 @@
 //! Translates between the node's table and counters, and the judge. Pure.
+use shoal_decisions::traffic::{TaskStates, TrafficState};
 use shoal_judge::{
     Channel, Judge, Lineup, Outcomes, Report, Source, Symptom, TroubleKind, Verdicts,
 };
@@ -19,6 +20,7 @@ pub(crate) struct Readings<'a> {
     pub(crate) responses: Responses,
     /// What the proxies have seen since the last round.
     pub(crate) reports: &'a [Report],
+    pub(crate) states: &'a TaskStates<'a>,
 }
 
 #[derive(Default)]
@@ -66,7 +68,7 @@ impl Judgement {
                 self.judge.handle_outcomes(service, task, channel, &outcomes, now);
             }
         }
-        self.judge.handle_round(|service| lineup(table, service), now);
+        self.judge.handle_round(|service| lineup(table, readings.states, service), now);
         self.judge.verdicts()
     }
 
@@ -129,10 +131,10 @@ impl Judgement {
     }
 }
 
-fn lineup<'a>(table: &'a NodeTable, service: &str) -> Option<Lineup<'a>> {
+fn lineup<'a>(table: &'a NodeTable, states: &TaskStates<'_>, service: &str) -> Option<Lineup<'a>> {
     let service = table.services.get(service)?;
     let options = &service.options;
-    let serving = service.tasks.iter().filter(|task| task.serving && !task.admission.is_withdrawn);
+    let serving = states.of(service).with_state(TrafficState::Serving);
     Some(Lineup {
         tasks: serving.map(|task| task.id.as_str()).collect(),
         is_sticky: options.affinity.is_some() || options.algorithm == Algorithm::Hash,

@@ -1,4 +1,5 @@
 use super::*;
+use shoal_decisions::traffic::{Observations, Silence};
 use shoal_judge::{ROUND, Share, Verdict};
 use shoal_lb::{ResponseKey, ResponseStats};
 use shoal_model::{TableService, TableTask};
@@ -11,7 +12,7 @@ fn table() -> Arc<NodeTable> {
         name: id.to_owned(),
         host_names: Vec::new(),
         slot: 1,
-        node_id: "n".to_owned(),
+        node_id: format!("node of {id}"),
         serving: true,
         ended: false,
         admission: Default::default(),
@@ -48,7 +49,8 @@ fn totals(requests: u64, reach: Reach) -> Responses {
 fn judge(judgement: &mut Judgement, rounds: u32, totals: impl Fn(u64) -> Responses) -> Verdicts {
     let table = table();
     let verdicts = (0..rounds).map(|round| {
-        let readings = Readings { responses: totals(round.into()), reports: &[] };
+        let states = &TaskStates::default();
+        let readings = Readings { responses: totals(round.into()), reports: &[], states };
         judgement.handle_round(&table, readings, ROUND * round)
     });
     Vec::from_iter(verdicts).pop().unwrap()
@@ -74,4 +76,17 @@ fn neither_totals_from_before_the_daemons_start_nor_direct_connections_are_evide
     let old = judge(&mut Judgement::default(), 8, |_| totals(1_000, Reach::Balanced));
     let direct = judge(&mut Judgement::default(), 8, |round| totals(5 * round, Reach::Direct));
     assert_eq!((old, direct), (Verdicts::new(), Verdicts::new()));
+}
+
+#[test]
+fn the_last_task_that_the_node_can_reach_is_not_avoided() {
+    let table = table();
+    let silent = ["node of second", "node of third"].map(|node| (node, Silence::Brief)).into();
+    let states = &TaskStates::new(&table, Observations { silent, ..Observations::default() });
+    let mut judgement = Judgement::default();
+    for round in 0..8 {
+        let responses = totals(5 * u64::from(round), Reach::Balanced);
+        let readings = Readings { responses, reports: &[], states };
+        assert_eq!(judgement.handle_round(&table, readings, ROUND * round), Verdicts::new());
+    }
 }

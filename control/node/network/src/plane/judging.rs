@@ -1,7 +1,10 @@
 //! Runs the judge: reads the outcomes from the load balancer and both proxies, and gives all three
 //! the verdicts. The verdicts expire automatically when this task ends.
 use super::Plane;
-use crate::judgement::{Judgement, Readings};
+use crate::{
+    judgement::{Judgement, Readings},
+    tables::task_states,
+};
 use shoal_common::{boxed, tick};
 use shoal_judge::{ROUND, Report, Verdicts};
 use shoal_model::{Timestamp, TrafficTroubles};
@@ -57,8 +60,11 @@ impl Plane {
         now: Duration,
     ) -> anyhow::Result<Verdicts> {
         let responses = self.with_lb(|lb| lb.responses())?;
-        let table = Arc::clone(&self.core.read().table);
-        let verdicts = judgement.handle_round(&table, Readings { responses, reports }, now);
+        let verdicts = {
+            let state = self.core.read();
+            let states = &task_states(&state.table, &state.node, &state.local);
+            judgement.handle_round(&state.table, Readings { responses, reports, states }, now)
+        };
         let by_hash = verdicts.iter().map(|(task, verdict)| (shoal_lb::id(task), *verdict));
         self.with_lb(|lb| lb.set_verdicts(&by_hash.collect()))?;
         let time = Timestamp::from(std::time::SystemTime::now());
