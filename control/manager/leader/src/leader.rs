@@ -251,6 +251,7 @@ async fn start(
     let session_context = SessionContext {
         store: store.clone(),
         cluster_id: cluster.id.clone(),
+        leader: shared.node_id.clone(),
         advertise: shared.advertise,
         authorities: authorities.clone(),
         sessions: sessions.clone(),

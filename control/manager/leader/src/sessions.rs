@@ -13,6 +13,7 @@
 //! | `broker` | logs of tasks, from nodes to readers |
 //! | `call_backs` | connections to nodes that accept none |
 //! | `paths` | what nodes report of their paths to other nodes |
+//! | `silent_peers` | which nodes are told that they do not answer a peer |
 //! | `health` | what nodes report of their own health |
 //! | `images` | which node gets an image from which other |
 //! | `attachments` | single containers on networks of the cluster |
@@ -32,6 +33,7 @@ mod pace;
 pub(crate) mod paths;
 pub(crate) mod publisher;
 pub(crate) mod registrations;
+mod silent_peers;
 mod unneeded;
 pub(crate) mod update_limiter;
 

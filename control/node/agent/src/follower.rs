@@ -190,6 +190,14 @@ impl SessionHandler for Follower {
         std::future::ready(())
     }
 
+    fn silent_peers(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.plane.silent_peers()
+    }
+
+    async fn answering_tunnels(&self, nodes: Vec<String>) -> Vec<String> {
+        self.plane.answering_tunnels(&nodes).await
+    }
+
     fn follow_bans(&self, channel: Channel) -> impl Future<Output = ()> + Send {
         bans::follow(Arc::clone(&self.bans), channel)
     }

@@ -17,7 +17,7 @@ use shoal_identity::NodeCertificate;
 use shoal_model::{NodeAssignment, WrongBase};
 use shoal_network::Bans;
 use shoal_rpc::{Assignment, LogSubscription, Section};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -102,11 +102,12 @@ impl SessionHandler for Node {
         paths::report(Arc::clone(&self.context), channel, id)
     }
 
+    fn silent_peers(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.context.plane.silent_peers()
+    }
+
     async fn answering_tunnels(&self, nodes: Vec<String>) -> Vec<String> {
-        self.context.plane.answering_tunnels(&nodes).await.unwrap_or_else(|error| {
-            tracing::debug!("cannot check the tunnels to silent nodes: {error:#}");
-            Vec::new()
-        })
+        self.context.plane.answering_tunnels(&nodes).await
     }
 
     fn report_health(&self, channel: Channel) -> impl Future<Output = ()> + Send {

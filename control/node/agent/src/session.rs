@@ -36,7 +36,7 @@ use shoal_rpc::{
     dispatcher_client::DispatcherClient, manager_message::Kind,
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -65,6 +65,8 @@ const EARLIER_LEADER_PAUSE: Duration = Duration::from_secs(5);
 const SLOW_ROUND_TRIPS: u32 = 4;
 /// Messages waiting to be sent.
 const SEND_QUEUE: usize = 64;
+/// Questions about tunnels that may wait for a check in progress.
+const TUNNEL_QUESTIONS: usize = 64;
 /// Largest message accepted, bytes. Managers split assignments at 16 KiB, but a single task may be
 /// as large as the store's largest proposal.
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
@@ -238,7 +240,7 @@ impl<B: SessionHandler> Session<B> {
         let max_silence = || timing.borrow().longest_gap() + *response_timeout.lock() + far;
         let last_received = watch::Sender::new(Instant::now());
         let round_trips = RoundTrips::new();
-        let (ask, asked) = watch::channel(Vec::new());
+        let (ask, asked) = mpsc::channel(TUNNEL_QUESTIONS);
         let receive = async {
             let mut next = Some(first);
             let mut subscriptions = Subscriptions::new(manager, max_retry_delay);
@@ -255,7 +257,8 @@ impl<B: SessionHandler> Session<B> {
                     part.rows.push(unpacker.unpack(&part.packed)?.into());
                 }
                 match received.kind {
-                    Some(Kind::CheckTunnels(tunnels)) => drop(ask.send_replace(tunnels.nodes)),
+                    // The manager repeats a question that a full queue drops.
+                    Some(Kind::CheckTunnels(tunnels)) => drop(ask.try_send(tunnels.nodes)),
                     Some(Kind::HeartbeatAck(ack)) => {
                         let round_trip = round_trips.handle_ack(ack);
                         if let Some(slow) = round_trip.filter(|time| *time >= SLOW_ROUND_TRIP) {
@@ -299,20 +302,22 @@ impl<B: SessionHandler> Session<B> {
         }
     }
 
-    /// Answers the manager's questions about other nodes' tunnels, the newest one each time.
+    /// Answers the manager's questions about other nodes' tunnels. Those that arrive during a check
+    /// share the next one.
     async fn check_tunnels(
         &self,
-        mut asked: watch::Receiver<Vec<String>>,
+        mut asked: mpsc::Receiver<Vec<String>>,
         tx: &mpsc::Sender<AgentMessage>,
     ) -> Result<()> {
-        loop {
-            asked.changed().await?;
-            let nodes = asked.borrow_and_update().clone();
-            let nodes = self.handler.answering_tunnels(nodes).await;
-            if !nodes.is_empty() {
+        let mut questions = Vec::new();
+        while asked.recv_many(&mut questions, TUNNEL_QUESTIONS).await > 0 {
+            let nodes = BTreeSet::from_iter(questions.drain(..).flatten());
+            let nodes = self.handler.answering_tunnels(nodes.into_iter().collect()).await;
+            if !nodes.is_empty() && !B::ONLY_FOLLOWS {
                 tx.send(message(agent_message::Kind::AnsweringTunnels(Tunnels { nodes }))).await?;
             }
         }
+        bail!("the session has ended")
     }
 
     async fn send(
@@ -326,13 +331,14 @@ impl<B: SessionHandler> Session<B> {
         let mut certificate = self.config.certificate.clone();
         let mut applied = self.handler.applied();
         applied.mark_changed();
+        let mut silent_peers = self.handler.silent_peers();
         loop {
             let kind = tokio::select! {
                 // The description goes before the statuses of the tasks that made its volumes.
                 biased;
                 () = sleep_until(next_heartbeat) => {
                     next_heartbeat = Instant::now() + managers::heartbeat_delay(timing.borrow().heartbeat_interval, rand::random());
-                    agent_message::Kind::Heartbeat(round_trips.heartbeat())
+                    agent_message::Kind::Heartbeat(round_trips.heartbeat(&silent_peers.borrow_and_update()))
                 }
                 changed = timing.changed() => {
                     changed?;
@@ -354,8 +360,11 @@ impl<B: SessionHandler> Session<B> {
                     let generation = *applied.borrow_and_update();
                     agent_message::Kind::Applied(Applied { generation })
                 }
+                Ok(()) = silent_peers.changed() => {
+                    agent_message::Kind::Heartbeat(round_trips.heartbeat(&silent_peers.borrow_and_update()))
+                }
                 () = self.handler.reports().heartbeat_requested() => {
-                    agent_message::Kind::Heartbeat(round_trips.heartbeat())
+                    agent_message::Kind::Heartbeat(round_trips.heartbeat(&silent_peers.borrow_and_update()))
                 }
                 statuses = self.handler.reports().take() => {
                     let statuses = statuses.into_iter().map(|(task_id, status)| {

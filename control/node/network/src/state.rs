@@ -316,6 +316,13 @@ impl NodeState {
         self.request_tables();
     }
 
+    /// Returns the node ids of the peers that do not respond.
+    pub(crate) fn silent_peers(&self) -> BTreeSet<String> {
+        let peers = self.table.peers.iter();
+        let silent = peers.filter(|peer| self.silent_since.contains_key(&peer.public_key));
+        silent.map(|peer| peer.node_id.clone()).collect()
+    }
+
     /// Call this every second.
     pub(crate) fn handle_tick(&mut self, now: Instant) {
         // A longer silence alone is not worth rewriting the tables.

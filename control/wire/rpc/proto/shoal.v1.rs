@@ -140,7 +140,7 @@ pub struct Section {
     #[prost(fixed64, tag = "2")]
     pub digest: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heartbeat {
     /// by the node's clock; 0: no time is measured
     #[prost(uint32, tag = "1")]
@@ -148,6 +148,9 @@ pub struct Heartbeat {
     /// of the last heartbeat that got a response
     #[prost(uint32, tag = "2")]
     pub round_trip_ms: u32,
+    /// ids of the peers that do not answer the node's packets
+    #[prost(string, repeated, tag = "3")]
+    pub silent_peers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskStatuses {
@@ -204,7 +207,7 @@ pub mod manager_message {
         HeartbeatAck(super::HeartbeatAck),
         #[prost(message, tag = "21")]
         ProbePaths(super::ProbePaths),
-        /// peers of the node that send no heartbeats
+        /// peers that send no heartbeats, or that get no answer from the node
         #[prost(message, tag = "22")]
         CheckTunnels(super::Tunnels),
         /// another node waits for a connection to this one

@@ -16,5 +16,8 @@ include!("../proto/shoal.v1.rs");
 /// Longest [`TrafficReport`], bytes. It has room for the figures of some 10,000 tasks.
 pub const MAX_TRAFFIC_REPORT: usize = 2 << 20;
 
+/// Most silent peers in a [`Heartbeat`]. With more, the fault is probably the sender's own.
+pub const MAX_SILENT_PEERS: usize = 64;
+
 /// A longer round trip of a [`Heartbeat`] shows a queue. No distance on the internet takes this long.
 pub const SLOW_ROUND_TRIP: std::time::Duration = std::time::Duration::from_millis(400);

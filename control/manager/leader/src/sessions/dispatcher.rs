@@ -20,6 +20,7 @@ use crate::{
         messages::{messages, next_packed},
         publisher::{AssignmentPublisher, CommonSettings},
         registrations::RegistrationLimiter,
+        silent_peers::SilentPeers,
         unneeded,
         update_limiter::{UpdateLimiter, UpdatePermit},
     },
@@ -38,7 +39,7 @@ use shoal_rpc::{
     ContainerReportAck, FindNetworkReply, FindNetworkRequest, FollowHttpRequest, HealthReport,
     HealthReportAck, HeartbeatAck, Hello, Holdings, HttpEntries, LeaveReply, LeaveRequest, LogAck,
     LogBatch, ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings,
-    TaskStatuses, Tls, TrafficAck, TrafficReport, TrustedRoots, WatchBansRequest,
+    TaskStatuses, Tls, TrafficAck, TrafficReport, TrustedRoots, Tunnels, WatchBansRequest,
     agent_message::Kind as FromAgent, announcement::News, dispatcher_server::Dispatcher,
     manager_message::Kind,
 };
@@ -94,6 +95,7 @@ impl Dispatcher for DispatcherService {
             packer: None,
             generations: Generations::default(),
             sent_settings: None,
+            silent_peers: SilentPeers::default(),
         };
         let span = tracing::debug_span!("session", node = task.node, address = %task.remote_ip);
         term.tasks.spawn(boxed(task.run(request.into_inner()).instrument(span)));
@@ -253,6 +255,8 @@ impl Dispatcher for DispatcherService {
 pub(crate) struct SessionContext {
     pub(crate) store: Store,
     pub(crate) cluster_id: String,
+    /// This manager's node id.
+    pub(crate) leader: String,
     /// Address at which other nodes reach this manager.
     pub(crate) advertise: SocketAddr,
     pub(crate) authorities: Arc<AuthorityCache>,
@@ -284,6 +288,7 @@ struct SessionTask {
     generations: Generations,
     /// The settings and the role that were last sent to the node.
     sent_settings: Option<(Arc<CommonSettings>, &'static str)>,
+    silent_peers: SilentPeers,
 }
 
 impl SessionTask {
@@ -512,6 +517,7 @@ impl SessionTask {
                 }
                 let ack = HeartbeatAck { sent_ms: heartbeat.sent_ms };
                 let _ = self.session.send(Kind::HeartbeatAck(ack));
+                self.tell_silent_peers(heartbeat.silent_peers);
             }
             Some(FromAgent::Statuses(statuses)) => self.queue_statuses(statuses).await?,
             Some(FromAgent::Applied(applied)) => {
@@ -545,6 +551,21 @@ impl SessionTask {
             progress.lock().handle_message(applied, Instant::now());
         }
         Ok(())
+    }
+
+    /// Asks the peers that do not answer this node to check their tunnels to it. They also check the
+    /// tunnel to the leader, so that a TLS connection is ready if they need a relay.
+    fn tell_silent_peers(&mut self, silent: Vec<String>) {
+        let sessions = &self.context.sessions;
+        let has_session = |peer: &str| sessions.get(peer).is_some();
+        for peer in self.silent_peers.handle_report(silent, has_session, Instant::now()) {
+            tracing::debug!(peer, "telling a peer that it does not answer this node");
+            let nodes = vec![self.node.clone(), self.context.leader.clone()];
+            if let Some(session) = sessions.get(&peer) {
+                // A full queue drops the request, and a later heartbeat repeats it.
+                session.send(Kind::CheckTunnels(Tunnels { nodes }));
+            }
+        }
     }
 
     /// Checks the certificate and the trusted roots that the node reports.

@@ -4,7 +4,7 @@ use crate::support::*;
 use shoal_common::boxed;
 use shoal_model::{NodeDescription, NodeState, Overlay};
 use shoal_node_server::{KnownManagers, NodePaths, PeerServer, paths_server};
-use shoal_rpc::{Description, PathReport, agent_message, manager_message::Kind};
+use shoal_rpc::{Description, Heartbeat, PathReport, agent_message, manager_message::Kind};
 use shoal_test_support::PATIENCE;
 use std::sync::Arc;
 use tokio::{
@@ -104,4 +104,29 @@ async fn a_node_without_a_session_is_asked_at_its_server() {
     assert_eq!(report().await, Overlay { mtu: 1_380, ..Overlay::default() });
     serving.abort();
     manager.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_is_told_that_it_does_not_answer_a_peer() {
+    let dir = tempfile::tempdir().unwrap();
+    let manager = init(dir.path()).await;
+    let addr = manager.listening();
+    let caller = Agent::start(addr, join(addr, &worker_token(&manager)).await.unwrap()).await;
+    let idle = join(addr, &worker_token(&manager)).await.unwrap();
+    let mut client = dispatcher(addr, &idle).await;
+    let (to_manager, outgoing) = mpsc::channel(1);
+    to_manager.send(hello(idle.identity())).await.unwrap();
+    send_heartbeats(to_manager);
+    let mut session = client.session(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
+    let mut next = async || {
+        let message = timeout(PATIENCE, session.message()).await.unwrap();
+        message.unwrap().unwrap().kind.unwrap()
+    };
+    while !matches!(next().await, Kind::Assignment(_)) {}
+
+    let silent_peers = vec![idle.identity().node_id.clone()];
+    let heartbeat = Heartbeat { silent_peers, ..Heartbeat::default() };
+    caller.to_manager.send(message(agent_message::Kind::Heartbeat(heartbeat))).await.unwrap();
+    let expected = [caller.id(), manager.node_id().to_owned()];
+    while !matches!(next().await, Kind::CheckTunnels(asked) if asked.nodes == expected) {}
 }

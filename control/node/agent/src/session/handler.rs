@@ -4,7 +4,7 @@ use anyhow::Result;
 use shoal_identity::NodeCertificate;
 use shoal_model::WrongBase;
 use shoal_rpc::{Assignment, LogSubscription, Section};
-use std::{net::Ipv4Addr, sync::Arc};
+use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -73,6 +73,11 @@ pub trait SessionHandler: Send + Sync + 'static {
         _id: String,
     ) -> impl Future<Output = ()> + Send + 'static {
         std::future::ready(())
+    }
+
+    /// Ids of the peers that do not answer this node's packets.
+    fn silent_peers(&self) -> watch::Receiver<BTreeSet<String>> {
+        watch::channel(BTreeSet::new()).1
     }
 
     /// Those of these peers whose tunnel answers.

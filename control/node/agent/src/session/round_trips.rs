@@ -1,6 +1,7 @@
 //! Measures how long a session's heartbeats take. Both ends wait longer on a slow line.
-use shoal_rpc::{Heartbeat, HeartbeatAck};
+use shoal_rpc::{Heartbeat, HeartbeatAck, MAX_SILENT_PEERS};
 use std::{
+    collections::BTreeSet,
     sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
@@ -16,8 +17,12 @@ impl RoundTrips {
         RoundTrips { began: Instant::now(), last_ms: AtomicU32::new(0) }
     }
 
-    pub(super) fn heartbeat(&self) -> Heartbeat {
-        Heartbeat { sent_ms: self.clock(), round_trip_ms: self.last_ms.load(Ordering::Relaxed) }
+    pub(super) fn heartbeat(&self, silent_peers: &BTreeSet<String>) -> Heartbeat {
+        Heartbeat {
+            sent_ms: self.clock(),
+            round_trip_ms: self.last_ms.load(Ordering::Relaxed),
+            silent_peers: silent_peers.iter().take(MAX_SILENT_PEERS).cloned().collect(),
+        }
     }
 
     /// Returns the round trip, unless the manager has an earlier version or was not asked.
@@ -44,11 +49,11 @@ mod tests {
     async fn the_next_heartbeat_reports_the_round_trip_even_when_the_clock_wraps() {
         let trips = RoundTrips::new();
         for _ in 0..2 {
-            let sent_ms = trips.heartbeat().sent_ms;
+            let sent_ms = trips.heartbeat(&BTreeSet::new()).sent_ms;
             tokio::time::advance(Duration::from_secs(2)).await;
             assert_eq!(trips.handle_ack(HeartbeatAck { sent_ms }), Some(Duration::from_secs(2)));
             assert_eq!(trips.handle_ack(HeartbeatAck::default()), None);
-            assert_eq!(trips.heartbeat().round_trip_ms, 2_000);
+            assert_eq!(trips.heartbeat(&BTreeSet::new()).round_trip_ms, 2_000);
             tokio::time::advance(Duration::from_millis(u64::from(u32::MAX) - 3_000)).await;
         }
     }

@@ -17,6 +17,7 @@ pub(super) struct Core {
     checking_nodes: watch::Sender<CheckingNodes>,
     unserved: watch::Sender<BTreeSet<String>>,
     cut_off: watch::Sender<BTreeMap<String, String>>,
+    silent_peers: watch::Sender<BTreeSet<String>>,
 }
 
 struct Shared {
@@ -46,6 +47,7 @@ impl Core {
             checking_nodes: watch::Sender::default(),
             unserved: watch::Sender::default(),
             cut_off: watch::Sender::default(),
+            silent_peers: watch::Sender::default(),
             shared: Mutex::new(Shared {
                 own_results: watch::Sender::new(state.checks.own.clone()),
                 published_checks: state.checks.changes,
@@ -77,6 +79,17 @@ impl Core {
     pub(super) fn publish_cut_off(&self) {
         let cut_off = self.read().cut_off();
         publish(&self.cut_off, &cut_off);
+    }
+
+    /// Call it after [`NodeState::handle_silent_peers`].
+    pub(super) fn publish_silent_peers(&self) {
+        let silent = self.read().silent_peers();
+        publish(&self.silent_peers, &silent);
+    }
+
+    /// Follows [`NodeState::silent_peers`].
+    pub(super) fn silent_peers(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.silent_peers.subscribe()
     }
 
     /// Follows [`NodeState::version`].

@@ -8,7 +8,10 @@ use std::{
     sync::{Arc, Once},
     time::Duration,
 };
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
 
 /// Changes of the unresponsive nodes that are applied without a pause. Each rewrites the tables.
 const CHANGE_BURST: u32 = 8;
@@ -43,6 +46,7 @@ impl Plane {
                         self.log_changes(&known, &unresponsive);
                         let now = Instant::now().into_std();
                         self.core.change(|state| state.handle_silent_peers(&unresponsive, now));
+                        self.core.publish_silent_peers();
                         known = unresponsive;
                         sleep_until(pace.handle_change(Instant::now())).await;
                     }
@@ -54,6 +58,11 @@ impl Plane {
             // Pause, in case the process ends again immediately.
             sleep(NET_CHECK_INTERVAL).await;
         }
+    }
+
+    /// The node ids of the unresponsive nodes.
+    pub fn silent_peers(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.core.silent_peers()
     }
 
     fn log_changes(&self, before: &BTreeSet<String>, now: &BTreeSet<String>) {

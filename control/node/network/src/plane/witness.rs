@@ -1,4 +1,5 @@
-//! Tells the leader whether the tunnels of silent nodes answer this node.
+//! Checks tunnels for the leader: to nodes without heartbeats, and to nodes that get no answer from
+//! this one.
 use super::{OVERLAY, Plane};
 use anyhow::{Context, Result};
 use shoal_common::boxed;
@@ -19,9 +20,16 @@ const MAX_LOOKS: usize = 5;
 
 impl Plane {
     /// Sends an echo request to each of these nodes that is a peer. Returns those from which
-    /// something authentic arrives.
+    /// something authentic arrives. The engine searches for another path to the others.
     #[boxed]
-    pub async fn answering_tunnels(&self, nodes: &[String]) -> Result<Vec<String>> {
+    pub async fn answering_tunnels(&self, nodes: &[String]) -> Vec<String> {
+        self.check_tunnels(nodes).await.unwrap_or_else(|error| {
+            tracing::debug!("cannot check the tunnels to silent nodes: {error:#}");
+            Vec::new()
+        })
+    }
+
+    async fn check_tunnels(&self, nodes: &[String]) -> Result<Vec<String>> {
         let table = self.core.read().table.clone();
         let own = table.overlay.context("this node has no overlay address")?;
         let peers: Vec<_> = table.peers.iter().filter(|p| nodes.contains(&p.node_id)).collect();
