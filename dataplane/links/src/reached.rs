@@ -45,9 +45,11 @@ impl Links {
                 };
                 let Some((network, link)) = destination(&route) else { continue };
                 let ifname = match names.get(&link) {
-                    Some(known) => known.clone(),
-                    None => self.name_of(link).await,
+                    Some(known) => Some(known.clone()),
+                    None => self.name_of(link).await?,
                 };
+                // The route has gone with its link, which may have been one of Shoal's.
+                let Some(ifname) = ifname else { continue };
                 if ![OWN_PREFIX, VETH_PREFIX].iter().any(|own| ifname.starts_with(own)) {
                     found.insert((is_public(network), network.prefix(), network, ifname.clone()));
                 }
@@ -60,10 +62,16 @@ impl Links {
         Ok(found.into_iter().map(|(.., network, ifname)| (network, ifname)).collect())
     }
 
-    /// Empty if there is no such link.
-    async fn name_of(&self, index: u32) -> String {
-        let link = self.handle.link().get().match_index(index).execute().try_next().await;
-        link.ok().flatten().as_ref().and_then(name).unwrap_or_default()
+    /// Empty for the index 0. `None` if there is no such link.
+    async fn name_of(&self, index: u32) -> Result<Option<String>, LinksError> {
+        if index == 0 {
+            return Ok(Some(String::new()));
+        }
+        match self.handle.link().get().match_index(index).execute().try_next().await {
+            Err(error) if errno(&error) == Some(libc::ENODEV) => Ok(None),
+            Err(error) => Err(netlink("find link", index)(error)),
+            Ok(link) => Ok(link.as_ref().and_then(name)),
+        }
     }
 }
 
@@ -96,5 +104,18 @@ fn is_public(network: IpNetwork) -> bool {
     match network.ip() {
         IpAddr::V4(address) => !address.is_private(),
         IpAddr::V6(address) => !address.is_unique_local(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_link_that_has_gone_differs_from_a_route_without_a_link() {
+        let links = Links::new().unwrap();
+        assert_eq!(links.name_of(1).await.unwrap().as_deref(), Some("lo"));
+        assert_eq!(links.name_of(0).await.unwrap().as_deref(), Some(""));
+        assert_eq!(links.name_of(i32::MAX as u32).await.unwrap(), None);
     }
 }

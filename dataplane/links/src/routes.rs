@@ -95,10 +95,7 @@ impl Links {
     /// When the kernel refuses.
     #[boxed]
     pub async fn host_routes(&self, except: &[&str]) -> Result<HostRoutes, LinksError> {
-        let mut own = Vec::new();
-        for name in except {
-            own.extend(self.find(name).await?.map(|link| link.header.index));
-        }
+        let mut own = self.indexes_of(except).await?;
         let mut all = Vec::new();
         for v4 in [true, false] {
             let filter = match v4 {
@@ -112,12 +109,22 @@ impl Links {
                 };
             all.extend(routes.iter().flat_map(|route| hops(route, v4)));
         }
+        // A link may have been replaced during the listing.
+        own.extend(self.indexes_of(except).await?);
         let of_own_links = all
             .extract_if(.., |hop| hop.link.is_some_and(|link| own.contains(&link)))
             .filter(|hop| hop.table == libc::RT_TABLE_MAIN)
             .map(|hop| (hop.destination, hop.link))
             .collect();
         Ok(HostRoutes { of_own_links, ..sort(all) })
+    }
+
+    async fn indexes_of(&self, ifnames: &[&str]) -> Result<Vec<u32>, LinksError> {
+        let mut indexes = Vec::new();
+        for ifname in ifnames {
+            indexes.extend(self.find(ifname).await?.map(|link| link.header.index));
+        }
+        Ok(indexes)
     }
 }
 
