@@ -188,12 +188,15 @@ impl Links {
         made
     }
 
-    /// Changes the settings of the loopback device, so that the host's own processes receive the
+    /// Sets the loopback device up and changes its settings, so that the host's own processes receive the
     /// answers that the programs redirect to it, and the programs can look up routes.
     ///
     /// # Errors
     /// When the kernel refuses.
-    pub fn open_loopback(&self) -> Result<(), LinksError> {
+    #[boxed]
+    pub async fn open_loopback(&self) -> Result<(), LinksError> {
+        let up = LinkUnspec::new_with_index(self.index("lo").await?).up().build();
+        self.handle.link().set(up).execute().await.map_err(netlink("set up", "lo"))?;
         sysctl::set_loopback()
     }
 

@@ -55,7 +55,7 @@ impl Plane {
     async fn try_to_restore(&self, object: &Object) -> Result<Outcome> {
         match object {
             Object::Pins => self.with_lb(Lb::restore_pins)?,
-            Object::Loopback => self.links.open_loopback()?,
+            Object::Loopback => self.links.open_loopback().await?,
             Object::HostVeth => drop(self.links.ensure_host_veth(HOST_VETH_MACS).await?),
             Object::NextHops => self.links.complete_host_veth(HOST_VETH_MACS).await?,
             Object::Gateway(gateway) => self.links.add_gateway(*gateway, HOST_VETH_MACS).await?,

@@ -31,7 +31,7 @@ const DOCKER_SWARM_BRIDGE: &str = "docker_gwbridge";
 pub(crate) enum Object {
     /// The pins of all programs, maps and links.
     Pins,
-    /// The settings of the loopback device.
+    /// The settings of the loopback device, and that it is up. New connections to published ports pass it.
     Loopback,
     /// Both ends of the host veth.
     HostVeth,
@@ -153,7 +153,7 @@ impl fmt::Display for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Object::Pins => write!(f, "the pinned BPF programs and maps"),
-            Object::Loopback => write!(f, "the forwarding settings of the interface {LOOPBACK}"),
+            Object::Loopback => write!(f, "the settings of the interface {LOOPBACK}"),
             Object::HostVeth => write!(f, "the interface {HOST_VETH_PEER}"),
             Object::NextHops => write!(f, "the routes to containers on {HOST_VETH_PEER}"),
             Object::Gateway(gateway) => write!(f, "the address {gateway} on {HOST_VETH_PEER}"),
@@ -252,7 +252,9 @@ impl NodeState {
     pub(super) fn compare(&self, inventory: &Inventory) -> Vec<Compared> {
         let mut list = List { inventory, all: Vec::new() };
         list.require(Object::Pins, !inventory.balancer.lacks_pins);
-        list.add(Object::Loopback, (!inventory.is_loopback_open).then_some(Flaw::Changed));
+        let is_loopback_down = inventory.links.get(LOOPBACK).is_some_and(|link| !link.is_up);
+        let is_changed = (!inventory.is_loopback_open).then_some(Flaw::Changed);
+        list.add(Object::Loopback, is_loopback_down.then_some(Flaw::Down).or(is_changed));
         list.require(Object::SocketPrograms, !inventory.balancer.lacks_socket_programs);
         let ends = [HOST_VETH, HOST_VETH_PEER].map(|end| inventory.links.get(end));
         let host_veth = ends.into_iter().find_map(|end| link_flaw(end, HOST_VETH_MTU));

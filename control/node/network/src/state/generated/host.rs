@@ -170,7 +170,10 @@ impl Host {
     fn restore(&mut self, object: &Object, state: &NodeState) -> Option<Outcome> {
         match object {
             Object::Pins => self.lacks_pins = false,
-            Object::Loopback => self.is_loopback_open = true,
+            Object::Loopback => {
+                self.is_loopback_open = true;
+                self.links.get_mut("lo")?.is_up = true;
+            }
             Object::SocketPrograms => self.lacks_socket_programs = false,
             Object::HostVeth => {
                 for end in [HOST_VETH, HOST_VETH_PEER] {
