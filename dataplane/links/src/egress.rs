@@ -170,7 +170,15 @@ impl Links {
             if !has_mtu(&link) || !has_mtu(&peer) {
                 self.set_host_veth_mtu().await?;
             }
-            if link.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp) {
+            let has_macs = [&peer, &link]
+                .into_iter()
+                .zip(macs)
+                .all(|(end, mac)| end.attributes.contains(&LinkAttribute::Address(mac.to_vec())));
+            if !has_macs {
+                self.set_host_veth_macs(macs).await?;
+            }
+            // A new address flushes the neighbours.
+            if has_macs && link.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp) {
                 return Ok(link.header.index);
             }
             // An end was set down, or a daemon has ended while it made the pair.
@@ -224,6 +232,16 @@ impl Links {
             let change = LinkUnspec::new_with_index(index).mtu(HOST_VETH_MTU).build();
             let changed = self.handle.link().set(change).execute().await;
             changed.map_err(netlink("set the MTU of", name))?;
+        }
+        Ok(())
+    }
+
+    async fn set_host_veth_macs(&self, macs: [[u8; 6]; 2]) -> Result<(), LinksError> {
+        for (name, mac) in [HOST_VETH_PEER, HOST_VETH].into_iter().zip(macs) {
+            let index = self.index(name).await?;
+            let change = LinkUnspec::new_with_index(index).address(mac.to_vec()).build();
+            let changed = self.handle.link().set(change).execute().await;
+            changed.map_err(netlink("set the address of", name))?;
         }
         Ok(())
     }

@@ -24,6 +24,8 @@ pub struct LinkState {
     pub is_up: bool,
     /// Its MTU, bytes.
     pub mtu: u32,
+    /// Its Ethernet address, if it has one.
+    pub mac: Option<[u8; 6]>,
 }
 
 /// A socket in the network namespace in which it was opened. Its requests block for microseconds.
@@ -97,11 +99,12 @@ impl Lookups {
 /// Reads the body of a message about a link.
 pub(crate) fn link_state(body: &[u8]) -> Option<LinkState> {
     let number = |bytes: &[u8]| bytes.first_chunk().copied().map(u32::from_ne_bytes);
-    let mut attributes = attribute_values(body.get(LINK_HEADER..)?);
-    let (_, mtu) = attributes.find(|(kind, _)| *kind == libc::IFLA_MTU)?;
+    let attributes = body.get(LINK_HEADER..)?;
+    let value = |wanted| Some(attribute_values(attributes).find(|(kind, _)| *kind == wanted)?.1);
     Some(LinkState {
         ifindex: number(&body[INDEX_AT..])?,
         is_up: number(&body[FLAGS_AT..])? & libc::IFF_UP as u32 != 0,
-        mtu: number(mtu)?,
+        mtu: number(value(libc::IFLA_MTU)?)?,
+        mac: value(libc::IFLA_ADDRESS).and_then(|mac| mac.try_into().ok()),
     })
 }

@@ -429,6 +429,13 @@ fn a_host_veth_that_was_left_down_is_completed() {
             assert_eq!(links.ensure_host_veth(macs).await.unwrap(), index);
             assert!(ip(&host.netns, "link show shoal-gate").contains(",UP,LOWER_UP"), "{end}");
             assert!(ip(&host.netns, "-4 route").contains("169.254.83.104"), "{end}");
+            ip(&host.netns, &format!("link set {end} address 0e:11:22:33:44:55"));
+            assert_eq!(links.ensure_host_veth(macs).await.unwrap(), index);
+            let lookups = shoal_links::Lookups::open().unwrap();
+            let mac = |end| lookups.link(end).unwrap().unwrap().mac.unwrap();
+            assert_eq!(["shoal-host", "shoal-gate"].map(mac), macs);
+            let neighbours = ip(&host.netns, "neighbour show nud permanent");
+            assert!(neighbours.contains("169.254.83.104"), "{end}");
         }
     });
 }

@@ -222,7 +222,8 @@ impl Node {
         let host = &mut self.host;
         let own = host.links.keys().filter(|ifname| ifname.starts_with("sh"));
         let ifname = own.choose(random).expect("there is an overlay device").clone();
-        match random.random_range(0..11) {
+        match random.random_range(0..12) {
+            11 => host.links.get_mut(&ifname).unwrap().mac = Some([2; 6]),
             10 => host.damage_link("lo", false),
             0 => host.damage_link(&ifname, false),
             1 => host.damage_link(&ifname, ifname != OVERLAY),

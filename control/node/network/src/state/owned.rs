@@ -11,7 +11,7 @@ use crate::{
 };
 use ipnetwork::IpNetwork;
 use shoal_common::{repairs::Repaired, short_id};
-use shoal_lb::{Post, Role};
+use shoal_lb::{HOST_VETH_MACS, Post, Role};
 use shoal_links::{
     HOST_VETH, HOST_VETH_MTU, HOST_VETH_PEER, LinkState, RuleSet, is_global_unicast,
 };
@@ -82,6 +82,7 @@ pub(crate) enum Flaw {
     Missing,
     Down,
     OtherMtu,
+    OtherMac,
     NoAddress,
     NoRoute,
     Changed,
@@ -95,6 +96,7 @@ impl Flaw {
             Flaw::Missing => "removed",
             Flaw::Down => "set down",
             Flaw::OtherMtu => "MTU changed",
+            Flaw::OtherMac => "MAC address changed",
             Flaw::NoAddress => "address removed",
             Flaw::NoRoute => "route removed",
             Flaw::Changed => "changed",
@@ -256,8 +258,13 @@ impl NodeState {
         let is_changed = (!inventory.is_loopback_open).then_some(Flaw::Changed);
         list.add(Object::Loopback, is_loopback_down.then_some(Flaw::Down).or(is_changed));
         list.require(Object::SocketPrograms, !inventory.balancer.lacks_socket_programs);
-        let ends = [HOST_VETH, HOST_VETH_PEER].map(|end| inventory.links.get(end));
-        let host_veth = ends.into_iter().find_map(|end| link_flaw(end, HOST_VETH_MTU));
+        let mut ends = [HOST_VETH_PEER, HOST_VETH].into_iter().zip(HOST_VETH_MACS);
+        let host_veth = ends.find_map(|(ifname, mac)| {
+            let end = inventory.links.get(ifname);
+            // The programs write these addresses into their packets for the host.
+            let has_other_mac = end.is_some_and(|end| end.mac != Some(mac));
+            link_flaw(end, HOST_VETH_MTU).or(has_other_mac.then_some(Flaw::OtherMac))
+        });
         list.add(Object::HostVeth, host_veth);
         if let Some(host) = &self.agenda.host {
             if host_veth.is_none() {

@@ -7,7 +7,9 @@ use crate::{
     },
 };
 use ipnetwork::IpNetwork;
-use shoal_lb::{ClientRules, EgressPolicy, LbTable, MasqueradeSettings, Post, Role, Survey};
+use shoal_lb::{
+    ClientRules, EgressPolicy, HOST_VETH_MACS, LbTable, MasqueradeSettings, Post, Role, Survey,
+};
 use shoal_links::{HOST_VETH, HOST_VETH_MTU, HOST_VETH_PEER, LinkState, Uplink, host_ifname};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -52,7 +54,7 @@ impl Host {
     /// Adds a link that is up, in place of one with the same name. Returns its index.
     pub(super) fn add_link(&mut self, ifname: &str, mtu: u32) -> u32 {
         self.last_index += 1;
-        let link = LinkState { ifindex: self.last_index, is_up: true, mtu };
+        let link = LinkState { ifindex: self.last_index, is_up: true, mtu, mac: None };
         self.links.insert(ifname.to_owned(), link);
         link.ifindex
     }
@@ -176,11 +178,13 @@ impl Host {
             }
             Object::SocketPrograms => self.lacks_socket_programs = false,
             Object::HostVeth => {
-                for end in [HOST_VETH, HOST_VETH_PEER] {
+                for (end, mac) in [HOST_VETH_PEER, HOST_VETH].into_iter().zip(HOST_VETH_MACS) {
                     let kept = self.links.get(end).map(|link| link.ifindex);
                     let ifindex = kept.unwrap_or_else(|| self.add_link(end, HOST_VETH_MTU));
-                    self.links
-                        .insert(end.into(), LinkState { ifindex, is_up: true, mtu: HOST_VETH_MTU });
+                    self.links.insert(
+                        end.into(),
+                        LinkState { ifindex, is_up: true, mtu: HOST_VETH_MTU, mac: Some(mac) },
+                    );
                 }
                 self.own.has_next_hops = true;
             }
@@ -204,7 +208,7 @@ impl Host {
             Object::VethEnd { container, ifindex, mtu } => {
                 let ifname = host_ifname(container);
                 let link = self.links.get_mut(&ifname).filter(|link| link.ifindex == *ifindex)?;
-                *link = LinkState { ifindex: *ifindex, is_up: true, mtu: *mtu };
+                *link = LinkState { is_up: true, mtu: *mtu, ..*link };
                 // Another program may have detached them since the reading, which leaves an entry.
                 let attached = self.posts.get(&Post { role: Role::Container, ifname });
                 let had_programs = attached == Some(ifindex) || attached == Some(&0);
