@@ -114,6 +114,32 @@ impl Links {
         self.add_veth(spec, false).await
     }
 
+    /// Removes the veth pair that was created with this name and index, even if it has been renamed.
+    /// Succeeds if there is none.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    #[boxed]
+    pub async fn remove_renamed_veth(
+        &self,
+        host_ifname: &str,
+        ifindex: u32,
+    ) -> Result<(), LinksError> {
+        // The address shows that the index has not gone to another program's link.
+        let address = LinkAttribute::Address(macs(host_ifname).0.to_vec());
+        let removal = async {
+            let link = self.handle.link().get().match_index(ifindex).execute().try_next().await?;
+            if link.is_some_and(|link| link.attributes.contains(&address)) {
+                self.handle.link().del(ifindex).execute().await?;
+            }
+            Ok(())
+        };
+        match removal.await {
+            Err(error) if errno(&error) == Some(libc::ENODEV) => Ok(()),
+            other => other.map_err(netlink("remove link", host_ifname)),
+        }
+    }
+
     /// Sets a link up with this MTU, bytes.
     ///
     /// # Errors

@@ -195,6 +195,27 @@ fn an_attached_container_has_its_addresses_routes_and_neighbours() {
 }
 
 #[test]
+fn a_renamed_veth_is_removed_and_another_programs_link_with_its_index_is_not() {
+    let host = Host::new("renamed");
+    let container = NetNs::create(&host.path("c1")).unwrap();
+    let name = host_ifname("task-6");
+    let networks = two_networks();
+    host.run(|| async {
+        let links = Links::new().unwrap();
+        let index = links.attach_veth(&spec(&container, &name, &networks)).await.unwrap().ifindex;
+        ip(&host.netns, &format!("link set {name} down"));
+        ip(&host.netns, &format!("link set {name} name renamed"));
+        for _ in 0..2 {
+            links.remove_renamed_veth(&name, index).await.unwrap();
+            assert!(!ip(&container, "link").contains("eth0"));
+        }
+        ip(&host.netns, &format!("link add foreign index {index} type bridge"));
+        links.remove_renamed_veth(&name, index).await.unwrap();
+        assert!(ip(&host.netns, "link").contains("foreign"));
+    });
+}
+
+#[test]
 fn a_container_changes_its_networks_and_keeps_the_address_it_has_in_both() {
     let host = Host::new("change");
     let container = NetNs::create(&host.path("c1")).unwrap();

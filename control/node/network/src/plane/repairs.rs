@@ -125,6 +125,7 @@ impl Plane {
         let netns = NetNs::open(&endpoint.netns)?;
         // An earlier daemon may have ended before it recorded the new pair.
         self.links.detach_veth(&endpoint.host_ifname).await?;
+        self.links.remove_renamed_veth(&endpoint.host_ifname, endpoint.ifindex).await?;
         let spec = VethSpec {
             netns: &netns,
             host_ifname: &endpoint.host_ifname,
