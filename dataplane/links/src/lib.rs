@@ -72,5 +72,5 @@ pub use sockets::{
 };
 pub use sysctl::has_ipv6;
 pub use veth::{
-    Attachment, MAX_NETWORKS, Reach, VETH_PREFIX, Veth, VethSpec, host_ifname, veth_mac,
+    Attachment, MAX_NETWORKS, MtuChange, Reach, VETH_PREFIX, Veth, VethSpec, host_ifname, veth_mac,
 };

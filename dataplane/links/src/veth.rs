@@ -1,6 +1,6 @@
 //! A container's veth pair, which connects it to all its networks.
 use crate::{
-    Links, LinksError, NetNs,
+    Links, LinksError, Lookups, NetNs,
     links::{errno, netlink},
     sysctl,
 };
@@ -85,6 +85,15 @@ pub struct Veth {
     pub host_mac: [u8; 6],
     /// MAC address of the container's end.
     pub container_mac: [u8; 6],
+}
+
+/// A change of a veth pair's MTU, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct MtuChange {
+    /// What Shoal has set before. 0: unknown.
+    pub from: u32,
+    /// The new MTU.
+    pub to: u32,
 }
 
 impl Links {
@@ -173,7 +182,8 @@ impl Links {
         Ok(link.map(|l| Veth { ifindex: l.header.index, host_mac, container_mac }))
     }
 
-    /// Changes the MTU of both ends of a veth pair, bytes.
+    /// Changes the MTU of both ends of a veth pair. If the container has lowered its own end, that
+    /// end is not raised.
     ///
     /// # Errors
     /// When an end or the namespace is gone, or the kernel refuses.
@@ -183,10 +193,14 @@ impl Links {
         netns: &NetNs,
         host_ifname: &str,
         container_ifname: &str,
-        mtu: u32,
+        change: MtuChange,
     ) -> Result<(), LinksError> {
         let inside = netns.links()?;
-        for (links, ifname) in [(&inside, container_ifname), (self, host_ifname)] {
+        let present = netns.run_in(|| Lookups::open()?.link(container_ifname))??;
+        let own = present.map(|link| link.mtu).filter(|mtu| *mtu < change.from);
+        let inner_mtu = own.map_or(change.to, |own| own.min(change.to));
+        let ends = [(&inside, container_ifname, inner_mtu), (self, host_ifname, change.to)];
+        for (links, ifname, mtu) in ends {
             let change = LinkUnspec::new_with_index(links.index(ifname).await?).mtu(mtu).build();
             let changed = links.handle.link().set(change).execute().await;
             changed.map_err(netlink("set the MTU of", ifname))?;

@@ -173,9 +173,19 @@ fn an_attached_container_has_its_addresses_routes_and_neighbours() {
             assert!(neighbours.contains(&wanted), "{wanted} in {neighbours}");
         }
 
-        links.set_veth_mtu(&container, &name, "eth0", 1_320).await.unwrap();
-        assert!(ip(&container, "link show dev eth0").contains("mtu 1320 "));
-        assert!(ip(&host.netns, &format!("link show dev {name}")).contains("mtu 1320 "));
+        let change = async |from, to, inside| {
+            let change = shoal_links::MtuChange { from, to };
+            links.set_veth_mtu(&container, &name, "eth0", change).await.unwrap();
+            assert!(ip(&container, "link show dev eth0").contains(&format!("mtu {inside} ")));
+            let outside = ip(&host.netns, &format!("link show dev {name}"));
+            assert!(outside.contains(&format!("mtu {to} ")));
+        };
+        change(0, 1_320, 1_320).await;
+        change(1_320, 1_420, 1_420).await;
+        ip(&container, "link set eth0 mtu 1300");
+        change(1_420, 1_320, 1_300).await;
+        change(1_320, 1_420, 1_300).await;
+        change(1_420, 1_280, 1_280).await;
 
         for (file, value) in [
             ("ipv4/conf/eth0/rp_filter", "0"),

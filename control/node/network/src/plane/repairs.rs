@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, bail};
 use shoal_common::{boxed, repairs};
 use shoal_lb::{HOST_VETH_MACS, Lb, Post, Role};
 use shoal_links::{
-    NetNs, RuleSet, VethSpec, set_egress_rule, set_firewall_rules, set_precedence_over_nat,
-    turn_off_lro,
+    MtuChange, NetNs, RuleSet, VethSpec, set_egress_rule, set_firewall_rules,
+    set_precedence_over_nat, turn_off_lro,
 };
 use shoal_model::{NodeHealth, UnrepairedObject};
 use std::fs;
@@ -145,9 +145,10 @@ impl Plane {
     pub(super) async fn set_mtu(&self, container: &str, mtu: u32) -> Result<()> {
         let endpoint = self.attached(container)?;
         let netns = NetNs::open(&endpoint.netns)?;
+        let change = MtuChange { from: endpoint.mtu, to: mtu };
         Ok(self
             .links
-            .set_veth_mtu(&netns, &endpoint.host_ifname, endpoint.veth_ifname(), mtu)
+            .set_veth_mtu(&netns, &endpoint.host_ifname, endpoint.veth_ifname(), change)
             .await?)
     }
 
