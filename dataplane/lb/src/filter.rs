@@ -7,8 +7,8 @@
 //! that no filter is left without one.
 use crate::{
     LbError,
-    attach::{direction, failed},
-    bpffs,
+    attach::{TO_CLUSTER, direction, failed},
+    bpffs, kernel,
 };
 use aya::programs::{
     ProgramError, SchedClassifier, TcAttachType,
@@ -40,8 +40,24 @@ pub(crate) fn put(
     if replace(program, name, ifname, record)? {
         return Ok(());
     }
-    make(program, ifname, direction(name), handle(name))
-        .map_err(|e| failed(name, interface(ifname))(Box::new(e)))
+    let failed = failed(name, interface(ifname));
+    make(program, ifname, direction(name), handle(name)).map_err(|e| failed(Box::new(e)))?;
+    if direction(name) == TcAttachType::Ingress {
+        return Ok(());
+    }
+    // A qdisc of type ingress accepts a filter for outgoing packets, and gives it the incoming ones.
+    let ifindex = kernel::interface_index(ifname).map_err(|e| failed(Box::new(e)))?;
+    if !exists_at(name, ifindex, TcAttachType::Ingress).map_err(|e| failed(Box::new(e)))? {
+        return Ok(());
+    }
+    let cause = "its qdisc of type ingress sees no outgoing packets: replace it with clsact";
+    if name != TO_CLUSTER {
+        tracing::warn!(ifname, program = name, "a BPF program has no effect: {cause}");
+        return Ok(());
+    }
+    // This program keeps the host's users out of the cluster's networks, so it must not seem to run.
+    remove(name, ifname, record)?;
+    Err(failed(cause.into()))
 }
 
 /// The same without a record, for a program that does nothing after the end of its process.
@@ -153,12 +169,16 @@ fn number(name: &str) -> u16 {
 
 /// Whether an interface has the filter of a program. aya cannot ask that without changing the filter.
 pub(crate) fn exists(name: &str, ifindex: u32) -> io::Result<bool> {
+    exists_at(name, ifindex, direction(name))
+}
+
+fn exists_at(name: &str, ifindex: u32, direction: TcAttachType) -> io::Result<bool> {
     /// A netlink header and `struct tcmsg`.
     const LENGTH: u32 = 16 + 20;
     /// `TC_H_CLSACT` with `TC_H_MIN_INGRESS` or `TC_H_MIN_EGRESS`.
     const INGRESS: u32 = 0xffff_fff2;
     const EGRESS: u32 = 0xffff_fff3;
-    let parent = if direction(name) == TcAttachType::Egress { EGRESS } else { INGRESS };
+    let parent = if direction == TcAttachType::Egress { EGRESS } else { INGRESS };
     let handle = u32::from(HANDLE) << 16 | u32::from(number(name));
     let mut request = LENGTH.to_ne_bytes().to_vec();
     request

@@ -513,6 +513,18 @@ fn a_filter_is_attached_to_an_existing_ingress_qdisc() {
 }
 
 #[test]
+fn an_ingress_qdisc_does_not_get_the_guard_for_outgoing_packets() {
+    bench_each("guard", |bench| {
+        run("ip link add shv-1 type veth peer name c1");
+        run("tc qdisc add dev shv-1 ingress");
+        let attached = bench.open().attach_container("shv-1");
+        assert_eq!(programs_at("shv-1"), 1, "only the program for incoming packets");
+        let has_link = pins(bench).contains(&"link-to_cluster-shv-1".to_owned());
+        assert_eq!(attached.is_ok(), has_link, "{attached:?}");
+    });
+}
+
+#[test]
 fn leaving_the_cluster_removes_everything() {
     bench_each("leave", |bench| {
         run("ip link add shv-1 type veth peer name c1");
