@@ -176,7 +176,14 @@ impl NetSupervisor {
             // A process that replaces another answers only when the replacement is complete.
             Err(Hang::Unresponsive) => return None,
         }
+        let mut lacked_directory = false;
         loop {
+            // Twice, because a node that leaves its cluster removes the directory too.
+            let lacks_directory = self.deleted_directory(client.process());
+            if let Some(directory) = lacks_directory.filter(|_| lacked_directory) {
+                self.replace_for(directory, client.process()).await;
+            }
+            lacked_directory = lacks_directory.is_some();
             if deleted::is_missing(&self.command.socket) {
                 let mut pace = self.restoring.lock().await;
                 if pace.admits(Instant::now()) {
@@ -188,6 +195,26 @@ impl NetSupervisor {
                 Ok(answer) => answer.ok()?,
                 Err(hang) => return Some(hang),
             }
+        }
+    }
+
+    /// The process's run-time directory, if that has been deleted.
+    fn deleted_directory(&self, process: &Process) -> Option<&Path> {
+        let directory = Path::new(value(&self.command.program, RUNTIME)?);
+        (deleted::is_missing(directory) && self.command.has_same_directory(process))
+            .then_some(directory)
+    }
+
+    /// Kills the process, because its confinement keeps it out of a new directory. Without its saved
+    /// table, no supervisor would take over from the daemon.
+    async fn replace_for(&self, directory: &Path, process: &Process) {
+        if !self.restoring.lock().await.admits(Instant::now()) {
+            return;
+        }
+        // First, because a successor could not start without it.
+        match fs::create_dir_all(directory).and_then(|()| process.start_kill()) {
+            Ok(()) => self.record_loss(process.pid(), "its directory was deleted"),
+            Err(error) => tracing::warn!(%error, "cannot restore the directory of shoal net"),
         }
     }
 
