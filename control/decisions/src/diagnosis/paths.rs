@@ -34,8 +34,8 @@ pub(super) fn findings(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Fin
             else {
                 continue;
             };
-            // So is one that is overloaded.
-            if other_health.overload.is_some() {
+            // So is one that is overloaded, or that cannot restore its data plane.
+            if other_health.overload.is_some() || !other_health.unrepaired.is_empty() {
                 continue;
             }
             let (a, b) = (node.id.as_str(), other.id.as_str());

@@ -363,10 +363,12 @@ impl Plane {
                     tracing::warn!("the shoal net process was started again");
                 }
             }
-            Err(error) if self.errors.is_new("net", &error.to_string()) => {
-                tracing::error!(%error, "no shoal net process");
+            Err(error) => {
+                if self.errors.is_new("net", &error.to_string()) {
+                    tracing::error!(%error, "no shoal net process");
+                }
+                self.core.change(|state| state.handle_net_error(error.to_string()));
             }
-            Err(_) => {}
         }
     }
 }

@@ -61,6 +61,12 @@ use std::{
 /// connections that are draining.
 const LOST_AFTER: Duration = Duration::from_secs(3);
 
+/// Attempts in a row to reach or start `shoal net`, and the last one's error.
+struct NetFailure {
+    error: String,
+    times: u32,
+}
+
 /// The node as its data plane sees it.
 pub(crate) enum PlaneNode {
     /// In a cluster.
@@ -94,6 +100,8 @@ pub(crate) struct NodeState {
     pub(crate) local: Endpoints,
     pub(crate) node: NodeLinks,
     net: NetProcess,
+    /// Why there is no such process.
+    net_failure: Option<NetFailure>,
     /// Index of the device for plain packets, while there is one.
     plain_ifindex: Option<u32>,
     /// See [`crate::ArrivingAddress`].
@@ -168,6 +176,7 @@ impl NodeState {
             local,
             node,
             net: NetProcess::default(),
+            net_failure: None,
             plain_ifindex: None,
             arriving: BTreeSet::new(),
             data_path_addr,
@@ -296,8 +305,15 @@ impl NodeState {
         self.plain_ifindex = ifindex;
     }
 
+    /// `shoal net` does not answer, and cannot be started.
+    pub(crate) fn handle_net_error(&mut self, error: String) {
+        let times = self.net_failure.as_ref().map_or(1, |last| last.times.saturating_add(1));
+        self.net_failure = Some(NetFailure { error, times });
+    }
+
     /// Returns whether this is another process or device than before.
     pub(crate) fn handle_net(&mut self, net: NetProcess) -> bool {
+        self.net_failure = None;
         let before = std::mem::replace(&mut self.net, net);
         if before != net {
             self.agenda.retry_now();

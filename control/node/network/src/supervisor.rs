@@ -48,7 +48,7 @@ const PING_PATIENCE: Patience = Patience::Working(Duration::from_secs(5));
 const FIRST_PING_PATIENCE: Patience = Patience::Waiting(Duration::from_secs(5));
 
 /// The process in the record of repairs.
-const NAME: &str = "shoal net";
+pub(crate) const NAME: &str = "shoal net";
 
 /// Flag with the run-time directory of the process.
 pub(crate) const RUNTIME: &str = "--runtime";
@@ -437,7 +437,7 @@ mod tests {
     use super::*;
     use rustix::process::{Signal, kill_process};
     use shoal_net::NetStatus;
-    use shoal_test_support::{timing, until};
+    use shoal_test_support::{PATIENCE, timing, until};
     use std::{
         env,
         io::{Read, Write},
@@ -489,13 +489,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_that_hangs_is_replaced_also_by_the_next_daemon() {
+    async fn a_process_that_hangs_or_loses_its_directory_is_replaced() {
         let socket = socket(std::process::id());
+        let runtime = tempfile::tempdir().unwrap();
         let program = [
             env::current_exe().unwrap().into_os_string(),
             "--ignored".into(),
             "--exact".into(),
             "supervisor::tests::answers".into(),
+            "--".into(),
+            RUNTIME.into(),
+            runtime.path().into(),
         ];
         let log = socket.with_extension("log");
         let command = NetCommand { program: program.into(), socket: socket.clone(), log };
@@ -520,7 +524,21 @@ mod tests {
         freeze(second).await;
         let third = NetSupervisor::new(command.clone()).status_update().await.unwrap().status.pid;
         assert_ne!(third, second);
-        signal(third, Signal::KILL);
+
+        fs::remove_dir(runtime.path()).unwrap();
+        let replaced = async {
+            let process = Process::open(Pid::from_raw(third.cast_signed()).unwrap());
+            if let Ok(process) = process {
+                timeout(PATIENCE, process.ended()).await.unwrap();
+            }
+            supervisor.status_update().await.unwrap().status.pid
+        };
+        let fourth = tokio::select! {
+            () = supervisor.watch() => unreachable!("it watches for ever"),
+            fourth = replaced => fourth,
+        };
+        assert!(fourth != third && runtime.path().is_dir());
+        signal(fourth, Signal::KILL);
         fs::remove_file(command.log).unwrap();
         fs::remove_file(socket).unwrap();
     }

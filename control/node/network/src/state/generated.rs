@@ -268,7 +268,10 @@ impl Node {
         assert_eq!(host.own.overlay_addresses, [IpAddr::from([10, 0, 0, 2])].into());
         let mtu = host.links[&host.uplink].mtu - 80;
         assert_eq!(host.links[OVERLAY].mtu, mtu);
-        assert!([OVERLAY, HOST_VETH, HOST_VETH_PEER].iter().all(|own| host.links[*own].is_up));
+        let own = ["lo", OVERLAY, HOST_VETH, HOST_VETH_PEER];
+        assert!(own.iter().all(|own| host.links[*own].is_up));
+        let macs = [HOST_VETH_PEER, HOST_VETH].map(|end| host.links[end].mac);
+        assert_eq!(macs, shoal_lb::HOST_VETH_MACS.map(Some));
         let of_host = [
             (Role::Overlay, OVERLAY),
             (Role::Outgoing, &host.uplink),
@@ -435,4 +438,17 @@ fn only_a_slow_update_delays_the_next_and_at_most_by_its_own_time() {
     for (update, pause) in [(5, 0), (50, 0), (200, 200), (60_000, 500)] {
         assert_eq!(pause_after(Duration::from_millis(update)), Duration::from_millis(pause));
     }
+}
+
+#[test]
+fn a_helper_that_cannot_start_is_reported_until_it_runs() {
+    let mut node = Node::running();
+    let reported = |node: &Node| Vec::from_iter(node.state.unrepaired().map(|one| one.error));
+    for _ in 0..5 {
+        assert_eq!(reported(&node), [""; 0]);
+        node.state.handle_net_error("device shoal0 is in use".to_owned());
+    }
+    assert_eq!(reported(&node), ["device shoal0 is in use"]);
+    node.report_net();
+    assert_eq!(reported(&node), [""; 0]);
 }

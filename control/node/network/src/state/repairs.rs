@@ -15,7 +15,7 @@ pub(super) const MAX_PAUSE: Duration = Duration::from_secs(10);
 /// After this time without a repair, the next ones are prompt again.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// Failures in a row (about four seconds) until an object counts as beyond repair. Attempts continue.
-const MAX_FAILURES: u32 = 5;
+pub(super) const MAX_FAILURES: u32 = 5;
 
 /// The history of each object of the last comparison.
 #[derive(Default)]

@@ -13,7 +13,7 @@
 //! one reads the host and writes whole tables.
 use super::{
     Command, Depth, HostReading, NodeState, Object, Outcome, Reading, Step, Update,
-    owned::OverlaySettings,
+    owned::OverlaySettings, repairs::MAX_FAILURES,
 };
 use crate::{input::Input, plane::overlay_mtu, tables::veth_mtu};
 use shoal_common::Backoff;
@@ -440,10 +440,15 @@ impl NodeState {
     /// The objects that are beyond repair. The firewall's rules have findings of their own.
     pub(crate) fn unrepaired(&self) -> impl Iterator<Item = UnrepairedObject> {
         let all = self.repairs.failing().filter(|one| one.is_beyond_repair);
-        all.filter(|one| !matches!(one.object, Object::Rules(_))).map(|one| UnrepairedObject {
-            object: one.object.to_string(),
-            error: one.error.to_owned(),
+        let objects = all.filter(|one| !matches!(one.object, Object::Rules(_))).map(|one| {
+            UnrepairedObject { object: one.object.to_string(), error: one.error.to_owned() }
+        });
+        let net = self.net_failure.iter().filter(|failure| failure.times >= MAX_FAILURES);
+        net.map(|failure| UnrepairedObject {
+            object: crate::supervisor::NAME.to_owned(),
+            error: failure.error.clone(),
         })
+        .chain(objects)
     }
 
     /// Why a container's interface is beyond repair, if it is.

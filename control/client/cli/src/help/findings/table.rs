@@ -142,8 +142,8 @@ entries! {
             meaning: "A node cannot apply changes to services and networks, cannot repair one of \
                 its interfaces or programs, or cannot pass its containers' outbound traffic \
                 through the host firewall.",
-            fix: "Read the error in the finding and the daemon's log, fix it, and restart the \
-                daemon. Containers keep running.",
+            fix: "Read the error in the finding and the daemon's log, and fix its cause. The node \
+                keeps trying. If the finding stays, restart the daemon. Containers keep running.",
             guide: "operate/troubleshooting.md#follow-a-task-with-debug-logs",
         }
         NodeRepaired {
