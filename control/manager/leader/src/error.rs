@@ -133,6 +133,26 @@ pub(crate) fn from_store(error: StoreError) -> ControlError {
     }
 }
 
+/// Logs that a task of the leader could not write to the store. The end of a term is no error: the
+/// next leader does the work, and a store that fails logs that itself.
+pub(crate) fn log_failed_write(error: &StoreError, message: &str) {
+    if has_term_ended(error) {
+        tracing::info!(error = %chain(error), "{message}");
+    } else {
+        tracing::error!(error = %chain(error), "{message}");
+    }
+}
+
+fn has_term_ended(error: &StoreError) -> bool {
+    matches!(
+        error,
+        StoreError::NotLeader { .. }
+            | StoreError::NoLeader
+            | StoreError::Interrupted
+            | StoreError::Stopped(_)
+    )
+}
+
 /// There is no leader. The text and the code are Docker's.
 pub(crate) fn no_leader() -> ControlError {
     unavailable(
@@ -191,4 +211,18 @@ pub(crate) fn refused_by(status: &Status) -> ControlError {
         _ => ErrorKind::Unknown,
     };
     ControlError::new(kind, status.message())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_leadership_ends_the_term_but_a_rejected_write_does_not() {
+        let elsewhere = StoreError::NotLeader { leader: "other".to_owned() };
+        for error in [elsewhere, StoreError::NoLeader, StoreError::Interrupted] {
+            assert!(has_term_ended(&error), "{error}");
+        }
+        assert!(!has_term_ended(&StoreError::TooLarge { bytes: 2, max: 1 }));
+    }
 }

@@ -1,6 +1,6 @@
 //! The reconciler: calls the orchestrator, the allocator and the scheduler, which are pure
 //! functions of the state ("cores"), and proposes the changes that they return.
-use crate::{clock, edit, error::chain};
+use crate::{clock, edit, error::log_failed_write};
 use parking_lot::Mutex;
 use shoal_common::tick;
 use shoal_decisions::{Allocator, Orchestrator, Scheduler, StrayAddresses, next_release};
@@ -74,10 +74,10 @@ pub(crate) async fn run((store, strays): (Store, Strays), stop: CancellationToke
         let pause = match settle(&store, &strays, &mut cores).await {
             Ok(()) => DEBOUNCE,
             Err(error) => {
-                tracing::error!(
-                    error = %chain(&error),
+                log_failed_write(
+                    &error,
                     "cannot store the changes of the allocator, orchestrator and scheduler; \
-                     trying again"
+                     trying again",
                 );
                 RETRY
             }

@@ -1,7 +1,7 @@
 //! Rotates the root CA. Nodes are asked to renew their certificates, some at a time. When all have
 //! done so, the next root becomes the present one. [`shoal_decisions::Renewals`] decides which nodes
 //! are asked.
-use crate::{clock::Uptime, edit, error::chain, sessions::Sessions};
+use crate::{clock::Uptime, edit, error::log_failed_write, sessions::Sessions};
 use shoal_decisions::{Renewals, all_renewed, complete_rotation};
 use shoal_identity::{JoinToken, RootCertificate};
 use shoal_model::{Change, JoinTokens, Object, State};
@@ -50,7 +50,7 @@ impl RootRotator {
             if step.finish
                 && let Err(error) = finish(&self.store).await
             {
-                tracing::error!(error = %chain(&error), "cannot finish the rotation of the root CA");
+                log_failed_write(&error, "cannot finish the rotation of the root CA");
                 sleep = RETRY;
             }
             tokio::select! {

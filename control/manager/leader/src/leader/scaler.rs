@@ -2,7 +2,7 @@
 use crate::{
     clock::{self, Uptime},
     edit,
-    error::chain,
+    error::log_failed_write,
     http::Http,
     traffic::{NodeTraffic, Reports},
 };
@@ -136,7 +136,7 @@ impl ScalerTask {
                 tracing::info!(service, replicas, "autoscaled a service");
             }),
             Err(StoreError::Refused(reason)) => tracing::debug!(%reason, "scaling comes too late"),
-            Err(error) => tracing::error!(error = %chain(&error), "cannot scale services"),
+            Err(error) => log_failed_write(&error, "cannot scale services"),
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Writes the task statuses that agents report into the state, many in one proposal.
-use crate::{edit, error::chain, sessions::Sessions};
+use crate::{edit, error::log_failed_write, sessions::Sessions};
 use shoal_decisions::{Report, accept};
 use shoal_store::{Store, StoreError};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -72,10 +72,7 @@ impl StatusWriter {
                     rest.push(batch);
                 }
                 Err(error) => {
-                    tracing::error!(
-                        error = %chain(&error),
-                        "cannot store the task statuses that nodes reported"
-                    );
+                    log_failed_write(&error, "cannot store the task statuses that nodes reported");
                     // In their next session the nodes report all statuses again.
                     batch.iter().for_each(|report| self.sessions.close(&report.node));
                 }

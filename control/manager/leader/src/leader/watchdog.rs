@@ -7,7 +7,7 @@ use super::{
 use crate::{
     clock::Uptime,
     edit,
-    error::{chain, from_store},
+    error::{chain, from_store, log_failed_write},
     sessions::{Sessions, publisher::AssignmentPublisher},
 };
 use parking_lot::Mutex;
@@ -324,7 +324,7 @@ impl Watchdog {
             changed.into_values().map(|node| Change::Put(Object::Node(Box::new(node)))).collect()
         });
         if let Err(error) = judged.await {
-            tracing::error!(error = %chain(&error), "cannot mark nodes down");
+            log_failed_write(&error, "cannot mark nodes down");
         }
     }
 
