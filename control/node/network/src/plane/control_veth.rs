@@ -124,11 +124,11 @@ impl Plane {
         if desired.table.peers.is_empty() || desired.node.overlay_mtu == 0 {
             return None;
         }
-        let settings = Settings {
-            address: desired.table.overlay?,
-            subnet: desired.table.networks.iter().find(|network| network.ingress)?.subnet,
-            mtu: desired.node.overlay_mtu,
-        };
+        let settings = Settings::new(
+            desired.table.overlay?,
+            desired.table.networks.iter().find(|network| network.ingress)?.subnet,
+            desired.node.overlay_mtu,
+        )?;
         let present = self.control_veth.borrow().as_ref().map(|veth| veth.settings);
         (present != Some(settings) || desired.node.control_ifindex == 0).then_some(settings)
     }
@@ -181,6 +181,13 @@ impl Plane {
     }
 }
 
+impl Settings {
+    /// `None` if the ingress network was replaced, and the node has no address in the new one yet.
+    fn new(address: Ipv4Addr, subnet: Ipv4Network, mtu: u32) -> Option<Settings> {
+        subnet.contains(address).then_some(Settings { address, subnet, mtu })
+    }
+}
+
 impl ControlVeth {
     fn socket(&self) -> io::Result<TcpSocket> {
         self.netns.run_in(TcpSocket::new_v4).map_err(io::Error::other)?
@@ -215,5 +222,17 @@ async fn accept_until_error(
         let (tcp, _) = listener.accept().await?;
         backoff.reset();
         accepted.send(tcp).await.map_err(io::Error::other)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_waits_for_its_address_in_a_new_ingress_network() {
+        let subnet = "10.77.0.0/20".parse().unwrap();
+        assert_eq!(Settings::new(Ipv4Addr::new(10, 0, 0, 2), subnet, 1_420), None);
+        assert!(Settings::new(Ipv4Addr::new(10, 77, 0, 2), subnet, 1_420).is_some());
     }
 }
