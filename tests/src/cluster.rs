@@ -5,16 +5,18 @@ mod sites;
 pub use sites::{Access, Sites};
 
 use crate::{
-    Capture, Delay, Guardian, Host, Leftovers, Line, Node, Segment, address,
+    Capture, Delay, Guardian, Host, Leftovers, Line, Node, OverlayDrop, Segment, address,
+    checks::{self, Checks},
     cleanup::{PREFIX, remove_cgroups},
     delay::Link,
     patiently, program, wait_for,
     wire::Wire,
 };
 use anyhow::{Context as _, bail, ensure};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    env, fs,
+    env, fs, mem,
     net::Ipv4Addr,
     path::{Path, PathBuf},
     process,
@@ -36,9 +38,10 @@ pub struct Builder {
     clients: usize,
     daemons: bool,
     swarm: bool,
+    checks: bool,
 }
 
-/// A test cluster. Dropping it removes everything.
+/// A test cluster. Dropping it removes everything, and fails a test as [`Cluster::end_test`] does.
 #[derive(Debug)]
 pub struct Cluster {
     directory: PathBuf,
@@ -49,6 +52,9 @@ pub struct Cluster {
     routers: BTreeMap<usize, Vec<Host>>,
     files: AtomicU32,
     guardian: Arc<Guardian>,
+    checks: Arc<Mutex<Checks>>,
+    /// Whether the cluster's end runs the checks. It does not after a failed start.
+    needs_checks: bool,
     keep: bool,
 }
 
@@ -77,6 +83,12 @@ impl Builder {
         self
     }
 
+    /// Skips [`Cluster::end_test`] at the cluster's end, for a test that judges random faults itself.
+    pub fn without_checks(mut self) -> Self {
+        self.checks = false;
+        self
+    }
+
     /// Creates the cluster. After an error nothing remains.
     pub fn start(self) -> anyhow::Result<Cluster> {
         let made = MADE.fetch_add(1, Ordering::Relaxed) + 1;
@@ -95,6 +107,8 @@ impl Builder {
             routers: BTreeMap::new(),
             files: AtomicU32::new(0),
             guardian,
+            checks: Arc::default(),
+            needs_checks: false,
             keep: false,
         };
         for index in 0..self.nodes {
@@ -111,6 +125,7 @@ impl Builder {
         if self.swarm {
             cluster.form_swarm(self.nodes)?;
         }
+        cluster.needs_checks = self.checks;
         Ok(cluster)
     }
 }
@@ -118,7 +133,7 @@ impl Builder {
 impl Cluster {
     /// Defaults: one node with a running daemon, no client, no swarm.
     pub fn builder() -> Builder {
-        Builder { nodes: 1, clients: 0, daemons: true, swarm: false }
+        Builder { nodes: 1, clients: 0, daemons: true, swarm: false, checks: true }
     }
 
     /// Returns a node, counted from 0. The host names count from 1.
@@ -170,6 +185,7 @@ impl Cluster {
     pub fn boot(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
         for index in indexes {
             self.nodes[*index].power_off()?;
+            self.checks.lock().save_logs(&self.nodes[*index]);
         }
         for index in indexes {
             let node = &mut self.nodes[*index];
@@ -201,6 +217,7 @@ impl Cluster {
         private: Ipv4Addr,
         forwarded: &[(&str, u16, u16)],
     ) -> anyhow::Result<Host> {
+        self.expect_drops(OverlayDrop::SendFailed);
         let node = &self.nodes[index];
         let router = Host::start(&format!("router{}", index + 1), &self.guardian, "")?;
         self.wire.leave(node)?;
@@ -234,6 +251,7 @@ impl Cluster {
 
     /// Disconnects a node from the network. It continues to run.
     pub fn cut(&self, index: usize) -> anyhow::Result<()> {
+        self.expect_drops(OverlayDrop::SendFailed);
         self.wire.set(&self.nodes[index], false)
     }
 
@@ -244,22 +262,26 @@ impl Cluster {
 
     /// Turns the nodes' switch off or on. Their own links stay up.
     pub fn set_switch(&self, on: bool) -> anyhow::Result<()> {
+        self.expect_drops(OverlayDrop::SendFailed);
         self.wire.set_bridge(on)
     }
 
     /// Makes a node's link silently drop packets longer than `mtu` bytes. The default is 1,500.
     pub fn narrow(&self, index: usize, mtu: u32) -> anyhow::Result<()> {
+        self.expect_drops(OverlayDrop::SendFailed);
         self.wire.narrow(&self.nodes[index], mtu)
     }
 
     /// Delays a node's packets in each direction, until the returned value is dropped.
     pub fn delay(&self, index: usize, delay: Duration) -> anyhow::Result<Delay<'_>> {
+        self.expect_drops(OverlayDrop::SendFailed);
         self.wire.delay(&self.nodes[index], Link { delay, jitter: 0.0, loss: 0.0, line: None })
     }
 
     /// Makes a node far away, until the returned value is dropped. Between two such nodes there is
     /// this round trip, with a jitter of a fifth, and 1 % of the packets are lost.
     pub fn far(&self, index: usize, round_trip: Duration) -> anyhow::Result<Delay<'_>> {
+        self.expect_drops(OverlayDrop::SendFailed);
         let link = Link { delay: round_trip / 4, jitter: 0.2, loss: 0.005, line: None };
         self.wire.delay(&self.nodes[index], link)
     }
@@ -267,6 +289,7 @@ impl Cluster {
     /// Puts a node behind an internet line, until the returned value is dropped. Its link has no
     /// segmentation offload from then on.
     pub fn line(&self, index: usize, line: Line) -> anyhow::Result<Delay<'_>> {
+        self.expect_drops(OverlayDrop::SendFailed);
         let node = &self.nodes[index];
         node.script("ip link set eth0 gso_max_segs 1")?;
         let delay = line.round_trip / 2;
@@ -339,8 +362,15 @@ impl Cluster {
     }
 
     /// Removes everything. Returns what could not be removed.
-    pub fn remove(self) -> Leftovers {
+    pub fn remove(mut self) -> Leftovers {
+        if mem::take(&mut self.needs_checks) {
+            self.end_test();
+        }
         self.guardian.clean_up()
+    }
+
+    pub(crate) fn checks(&self) -> &Arc<Mutex<Checks>> {
+        &self.checks
     }
 
     fn new_file(&self, kind: &str) -> PathBuf {
@@ -356,7 +386,8 @@ impl Cluster {
         let host = Host::start(&name, &self.guardian, &Node::script(&directory))?;
         self.wire.join(&host, Segment::Nodes, index)?;
         let addresses = address(Segment::Nodes, index);
-        self.nodes.push(Node::new(host, directory, cgroup.to_owned(), addresses));
+        let checks = Arc::clone(&self.checks);
+        self.nodes.push(Node::new(host, directory, cgroup.to_owned(), addresses, checks));
         Ok(())
     }
 
@@ -384,7 +415,8 @@ impl Drop for Cluster {
         if self.keep {
             return;
         }
-        if thread::panicking() {
+        let violations = if self.needs_checks { self.violations() } else { Vec::new() };
+        if thread::panicking() || !violations.is_empty() {
             for node in &self.nodes {
                 eprintln!("--- {}, end of the log:\n{}", node.name(), node.log_tail());
             }
@@ -392,5 +424,6 @@ impl Drop for Cluster {
         for left in self.guardian.clean_up().0 {
             eprintln!("not removed: {left}");
         }
+        checks::fail_on(&violations);
     }
 }

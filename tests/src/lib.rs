@@ -10,6 +10,7 @@
 mod address;
 mod agents;
 mod capture;
+mod checks;
 mod churn;
 mod cleanup;
 mod clock;
@@ -45,6 +46,7 @@ mod wire;
 pub use address::{MAX_HOSTS, Segment, address};
 pub use agents::{Agents, Progress, keep_to_managers_processors};
 pub use capture::{Capture, Recording};
+pub use checks::Dropped;
 pub use churn::{Churn, EchoServer, Ending, echo, repeated_syns};
 pub use cleanup::{Leftovers, Manifest, kill_all, processes_of};
 pub use clock::Clock;
@@ -68,6 +70,9 @@ pub use program::{busybox, earlier_program, is_release_0_3, provided, shoal, ski
 pub use request_loop::{RequestLoop, RequestLoopResult};
 pub use scrapes::scrape_all;
 pub use service::{RunningTask, nslookup};
+pub use shoal_common::repairs::Repaired;
+pub use shoal_maps::DropReason as LbDrop;
+pub use shoal_overlay::DropReason as OverlayDrop;
 pub use shop::{BAD_RELEASE, Shop};
 pub use transcript::Transcript;
 pub use two_sites::{Entrance, TwoSites};

@@ -3,7 +3,9 @@
 mod dockerd;
 
 use crate::{
-    Guardian, Host, Outcome, Response, http, kill_all, patiently, processes_of, program, wait_for,
+    Guardian, Host, Outcome, OverlayDrop, Response,
+    checks::{Checks, without_last_words},
+    http, kill_all, patiently, processes_of, program, wait_for,
 };
 use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
@@ -17,6 +19,7 @@ use std::{
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    sync::Arc,
     time::Duration,
 };
 
@@ -37,6 +40,7 @@ pub struct Node {
     cgroup: String,
     addresses: (IpAddr, IpAddr),
     daemon: Mutex<Option<Child>>,
+    checks: Arc<Mutex<Checks>>,
 }
 
 impl Deref for Node {
@@ -74,8 +78,9 @@ impl Node {
         directory: PathBuf,
         cgroup: String,
         addresses: (IpAddr, IpAddr),
+        checks: Arc<Mutex<Checks>>,
     ) -> Self {
-        Self { host, directory, cgroup, addresses, daemon: Mutex::default() }
+        Self { host, directory, cgroup, addresses, daemon: Mutex::default(), checks }
     }
 
     /// Returns the node's IPv4 address on the nodes' segment.
@@ -288,6 +293,12 @@ impl Node {
 
     /// Simulates a power failure: kills every process of the node at once, including containers.
     pub fn power_off(&self) -> anyhow::Result<()> {
+        // Datagrams for a dead host can fill the other nodes' send buffers.
+        self.checks.lock().expect_drops(OverlayDrop::SendFailed.into());
+        without_last_words(self, &self.checks, || self.kill_processes())
+    }
+
+    fn kill_processes(&self) -> anyhow::Result<()> {
         // A process that waits for a busy disk can outlast one attempt.
         wait_for("the end of all processes", patiently(), || {
             let left = kill_all(|| self.processes().unwrap_or_default());
@@ -355,7 +366,7 @@ impl Node {
 
     /// Returns the text of `/metrics`.
     pub fn metrics(&self) -> anyhow::Result<String> {
-        let response = self.host.http_get_patiently(&format!("http://{METRICS}/metrics"))?;
+        let response = self.host.http_get_patiently(&metrics_url())?;
         if response.status != 200 {
             bail!("/metrics of {} answers {}: {}", self.name(), response.status, response.body);
         }
@@ -381,11 +392,15 @@ impl Node {
         lines[lines.len().saturating_sub(LINES)..].join("\n")
     }
 
-    fn log_path(&self) -> PathBuf {
+    pub(crate) fn log_path(&self) -> PathBuf {
         self.directory.join("daemon.log")
     }
 
     fn daemon(&self) -> parking_lot::MutexGuard<'_, Option<Child>> {
         self.daemon.lock()
     }
+}
+
+pub(crate) fn metrics_url() -> String {
+    format!("http://{METRICS}/metrics")
 }

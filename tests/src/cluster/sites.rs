@@ -1,7 +1,7 @@
 //! A cluster across homes, offices and clouds. The nodes' segment stands for the Internet.
 
 use super::{Cluster, each};
-use crate::{Host, Segment, address::ROUTER};
+use crate::{Host, OverlayDrop, Segment, address::ROUTER};
 use anyhow::Context as _;
 use serde_json::Value;
 use std::{fs, net::SocketAddr, ops::Deref};
@@ -117,6 +117,9 @@ impl Sites {
 impl Cluster {
     /// Changes a public node's access. Call this before its daemon starts.
     pub fn set_access(&mut self, index: usize, access: Access) -> anyhow::Result<()> {
+        // Nodes try addresses to which they have no route, and relay more than a relay allows.
+        self.expect_drops(OverlayDrop::SendFailed);
+        self.expect_drops(OverlayDrop::RelayLimit);
         let node = &self.nodes[index];
         match access {
             Access::Public => return Ok(()),

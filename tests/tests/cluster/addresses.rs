@@ -6,7 +6,7 @@ use crate::{
     managers::{MANAGERS, leader, whole, write},
 };
 use anyhow::ensure;
-use shoal_tests::{Cluster, Node, RunningTask, patiently, wait_for, web_image};
+use shoal_tests::{Cluster, Node, OverlayDrop, RunningTask, patiently, wait_for, web_image};
 use std::net::Ipv4Addr;
 
 /// The address that every host has behind its router.
@@ -70,6 +70,8 @@ fn managers_behind_routers_connect_their_containers_and_replace_a_lost_leader() 
 #[test]
 fn a_worker_that_was_given_no_address_follows_a_changed_one_and_keeps_its_task() {
     let cluster = Cluster::builder().nodes(2).swarm().start().unwrap();
+    cluster.expect_drops(OverlayDrop::SendFailed);
+    cluster.expect_error("this host has lost the address");
     let mut scene = Scene::on(&cluster);
     let tasks = everywhere(&mut scene);
     let (worker, new) = (cluster.node(1), "192.0.2.99");

@@ -4,7 +4,8 @@ use crate::{firewalls::connects, fixture::Scene};
 use anyhow::ensure;
 use shoal_common::effort::short_or_long;
 use shoal_tests::{
-    Cluster, Host, Node, Segment, WEB_IMAGE, address, metric_sum, patiently, wait_for, web_image,
+    Cluster, Host, LbDrop, Node, Segment, WEB_IMAGE, address, metric_sum, patiently, wait_for,
+    web_image,
 };
 use std::{
     fs,
@@ -59,6 +60,7 @@ fn publish(scene: &mut Scene<'_>, options: &[&str]) -> Vec<(IpAddr, u16)> {
 #[test]
 fn a_workers_ban_closes_all_ports_of_all_nodes_and_cuts_no_node_off() {
     let cluster = start(2);
+    cluster.expect_drops(LbDrop::Banned);
     cluster.form_swarm(2).unwrap();
     let (manager, worker, client) = (cluster.node(0), cluster.node(1), cluster.client(0));
     let mut scene = Scene::on(&cluster);
@@ -93,6 +95,7 @@ fn a_workers_ban_closes_all_ports_of_all_nodes_and_cuts_no_node_off() {
 #[test]
 fn thousands_of_bans_survive_the_leader_and_a_reboot_without_managers() {
     let mut cluster = start(3);
+    cluster.expect_drops(LbDrop::Banned);
     cluster.form_swarm(3).unwrap();
     shoal(cluster.node(0), "node promote node2 node3");
     let create = format!("service create -d --name web --mode global -p 8080:80 {WEB_IMAGE}");
@@ -134,6 +137,7 @@ fn thousands_of_bans_survive_the_leader_and_a_reboot_without_managers() {
 #[test]
 fn a_node_without_a_cluster_keeps_its_bans_and_they_end_without_a_daemon() {
     let cluster = start(1);
+    cluster.expect_drops(LbDrop::Banned);
     let (node, ports) = (cluster.node(0), [(cluster.node(0).addr(), 8082)]);
     let [first, second] = [0, 1].map(|index| address(Segment::Clients, index).0);
     assert!(shoal(node, &format!("ban {first}")).ends_with("for ever on this node."));
@@ -151,6 +155,7 @@ fn a_node_without_a_cluster_keeps_its_bans_and_they_end_without_a_daemon() {
 #[test]
 fn labels_admit_and_refuse_clients_and_change_without_new_tasks() {
     let cluster = start(2);
+    cluster.expect_drops(LbDrop::ClientRefused);
     cluster.form_swarm(2).unwrap();
     let (manager, worker) = (cluster.node(0), cluster.node(1));
     let mut scene = Scene::on(&cluster);

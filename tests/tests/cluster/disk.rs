@@ -23,6 +23,7 @@ fn large_service(name: &str) -> String {
 #[test]
 fn a_manager_with_a_full_disk_says_so_and_has_all_that_was_acknowledged_when_there_is_room() {
     let cluster = Cluster::builder().nodes(1).without_daemons().start().unwrap();
+    cluster.expect_error("No space left on device");
     let node = cluster.node(0);
     let directory = node.data_root().join("swarm").display().to_string();
     let run = |command: &[&str]| node.run(command).unwrap().ok().unwrap();
@@ -89,6 +90,7 @@ fn a_manager_with_a_full_disk_says_so_and_has_all_that_was_acknowledged_when_the
 #[test]
 fn a_daemon_that_starts_on_a_full_disk_keeps_its_containers_and_manages_when_there_is_room() {
     let cluster = Cluster::builder().nodes(1).without_daemons().start().unwrap();
+    cluster.expect_error("No space left on device");
     let node = cluster.node(0);
     let directory = node.data_root().display().to_string();
     let run = |command: &[&str]| node.run(command).unwrap().ok().unwrap();
@@ -131,6 +133,7 @@ fn a_daemon_that_starts_on_a_full_disk_keeps_its_containers_and_manages_when_the
 #[test]
 fn a_node_whose_disk_fills_during_its_promotion_says_so_and_manages_when_there_is_room() {
     let cluster = Cluster::builder().nodes(2).without_daemons().start().unwrap();
+    cluster.expect_error("No space left on device");
     let (leader, node) = (cluster.node(0), cluster.node(1));
     let directory = node.data_root().join("swarm").display().to_string();
     let run = |command: &[&str]| node.run(command).unwrap().ok().unwrap();

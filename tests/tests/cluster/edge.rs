@@ -7,8 +7,8 @@ use crate::{
 use anyhow::ensure;
 use shoal_test_support::timing;
 use shoal_tests::{
-    Host, Node, Page, RunningTask, Segment, WEB_IMAGE, address, in_network_of, patiently,
-    start_logging, wait_for,
+    Host, LbDrop, Node, OverlayDrop, Page, Repaired, RunningTask, Segment, WEB_IMAGE, address,
+    in_network_of, patiently, start_logging, wait_for,
 };
 use std::{
     collections::BTreeSet,
@@ -63,6 +63,7 @@ fn wait_for_status(node: &Node, text: &str, is_there: bool) {
 #[test]
 fn the_hosts_firewall_decides_about_new_connections_and_status_and_trace_tell() {
     let cluster = cluster();
+    cluster.expect_repair(Repaired::Rule);
     let mut scene = Scene::on(&cluster);
     on_node_2(&mut scene, "edge-guarded", &["-p", "8461:80"]);
     let (client, node) = (cluster.client(0), cluster.node(2));
@@ -112,6 +113,7 @@ fn the_hosts_firewall_decides_about_new_connections_and_status_and_trace_tell() 
 #[test]
 fn a_first_datagram_of_any_length_passes_the_firewall() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::Fragment);
     let mut scene = Scene::on(&cluster);
     let task = on_node_2(&mut scene, "edge-datagrams", &["-p", "8462:80", "-p", "8462:5000/udp"]);
     let server = in_network_of(task.pid, || UdpSocket::bind("[::]:5000")).unwrap().unwrap();
@@ -311,6 +313,9 @@ fn a_port_on_one_ipv6_address_answers_there_alone_for_a_container_without_ipv6()
 #[test]
 fn a_kill_switch_is_reported_and_holds_for_containers_on_request() {
     let cluster = cluster();
+    cluster.expect_repair(Repaired::Rule);
+    cluster.expect_drops(LbDrop::Fragment);
+    cluster.expect_drops(OverlayDrop::SendFailed);
     let mut scene = Scene::on(&cluster);
     let task = on_node_2(&mut scene, "edge-killed", &["-p", "8471:80"]);
     let (client, node) = (cluster.client(0), cluster.node(task.node));
@@ -390,6 +395,7 @@ fn a_kill_switch_is_reported_and_holds_for_containers_on_request() {
 #[test]
 fn a_host_with_strict_rp_filter_reaches_its_published_ports_also_with_long_datagrams() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::Fragment);
     let mut scene = Scene::on(&cluster);
     let task = on_node_2(&mut scene, "edge-strict", &["-p", "8472:80", "-p", "8472:5000/udp"]);
     let server = in_network_of(task.pid, || UdpSocket::bind("[::]:5000")).unwrap().unwrap();

@@ -2,7 +2,7 @@
 
 use crate::fixture::{MEMBERS, Scene, cluster};
 use anyhow::ensure;
-use shoal_tests::{Page, RunningTask, Segment, address, patiently, wait_for};
+use shoal_tests::{LbDrop, Page, RunningTask, Segment, address, patiently, wait_for};
 use std::{
     collections::BTreeSet,
     io::{ErrorKind, Read, Write},
@@ -108,6 +108,7 @@ fn a_container_downloads_from_outside_and_pings_as_its_node_over_both_families()
 #[test]
 fn an_internal_network_has_no_way_out_and_a_task_on_another_one_too_goes_out_by_that() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::Internal);
     let mut scene = Scene::on(&cluster);
     scene.network("out-closed", &["--internal"]);
     scene.network("out-open", &[]);

@@ -6,7 +6,9 @@ use crate::{
     fixture::{own_swarm, sh, sh_until},
 };
 use serde_json::{Value, json};
-use shoal_tests::{Cluster, Node, WEB_IMAGE, patiently, program_directories, provided, wait_for};
+use shoal_tests::{
+    Cluster, LbDrop, Node, WEB_IMAGE, patiently, program_directories, provided, wait_for,
+};
 use std::{fs, path::Path};
 
 const TESTS: &str = env!("CARGO_MANIFEST_DIR");
@@ -138,6 +140,7 @@ fn the_web_application_is_restored_copied_to_staging_and_removed() {
 #[test]
 fn grpc_calls_follow_the_policy_and_reach_the_canary() {
     let cluster = own_swarm(1);
+    cluster.expect_drops(LbDrop::Denied);
     let node = cluster.node(0);
     let server = stand_in("whoami-grpc", &[]);
     let mut client = stand_in("grpcurl", &[]);
@@ -157,6 +160,7 @@ fn the_readmes_stack_deploys_without_a_warning_and_only_web_reaches_api() {
     let readme = include_str!("../../../README.md");
     let stack = readme.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap();
     let cluster = own_swarm(1);
+    cluster.expect_drops(LbDrop::Denied);
     let node = cluster.node(0);
     fs::write(node.data_root().join("compose.yml"), stack).unwrap();
     sh(node, &format!("shoal tag {WEB_IMAGE} nginx"));

@@ -193,6 +193,7 @@ fn lead(cluster: &Cluster, index: usize) {
 #[test]
 fn a_leader_whose_disk_is_full_costs_a_moment_and_returns_when_there_is_room() {
     let cluster = cluster();
+    cluster.expect_error("No space left on device");
     let full = leader(&cluster, 0).unwrap();
     let node = cluster.node(full);
     let others: Vec<usize> = (0..MANAGERS).filter(|index| *index != full).collect();

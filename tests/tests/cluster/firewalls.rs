@@ -8,7 +8,8 @@ use crate::{
 };
 use anyhow::ensure;
 use shoal_tests::{
-    Cluster, Firewalls, Host, Node, Segment, WEB_IMAGE, address, patiently, wait_for, web_image,
+    Cluster, Firewalls, Host, LbDrop, Node, Segment, WEB_IMAGE, address, patiently, wait_for,
+    web_image,
 };
 use std::{
     net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
@@ -95,6 +96,7 @@ fn firewallds_service_opens_the_ports_of_the_cluster_and_its_zone_the_host() {
 #[test]
 fn fail2ban_on_a_worker_bans_a_client_on_all_nodes_by_the_packages_action() {
     let cluster = Cluster::builder().nodes(2).clients(1).start().unwrap();
+    cluster.expect_drops(LbDrop::Banned);
     let Some(firewalls) = Firewalls::install(cluster.node(1), "fail2ban").unwrap() else { return };
     cluster.load_image(&web_image().unwrap()).unwrap();
     form_swarm(&cluster);

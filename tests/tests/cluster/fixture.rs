@@ -10,7 +10,8 @@ pub(crate) const MEMBERS: usize = 3;
 /// Index of the node that is not a member.
 pub(crate) const SPARE: usize = 3;
 
-/// A shared cluster, locked by one test. If the test fails, the nodes' logs are printed.
+/// A shared cluster, locked by one test. Dropping it runs [`Cluster::end_test`]. If the test has
+/// failed before, the nodes' logs are printed.
 pub(crate) struct Shared {
     cluster: MutexGuard<'static, Cluster>,
     /// Length of each node's log when the test started.
@@ -33,6 +34,7 @@ pub(crate) fn cluster() -> Shared {
 impl Shared {
     pub(crate) fn lock(cluster: &'static Mutex<Cluster>) -> Self {
         let cluster = cluster.lock();
+        cluster.begin_test();
         let logged = cluster.nodes().iter().map(|node| node.logs().len()).collect();
         Self { cluster, logged }
     }
@@ -51,6 +53,7 @@ impl Drop for Shared {
         /// Number of log lines shown for each node.
         const LINES: usize = 80;
         if !thread::panicking() {
+            self.cluster.end_test();
             return;
         }
         for (node, before) in self.cluster.nodes().iter().zip(&self.logged) {

@@ -1,7 +1,7 @@
 //! A machine outside the cluster on one of its networks, by `shoal connect` and by wireguard-go.
 
 use crate::fixture::{own_swarm, sh, sh_fails, sh_until};
-use shoal_tests::{Cluster, Outcome, patiently, shoal, wait_for};
+use shoal_tests::{Cluster, LbDrop, Outcome, patiently, shoal, wait_for};
 use std::{
     thread::{scope, sleep},
     time::Duration,
@@ -83,6 +83,8 @@ fn a_guest_finds_services_by_name_also_after_a_restart_until_it_is_revoked() {
 #[test]
 fn wireguard_go_reaches_what_the_policies_of_its_network_allow_and_nothing_else() {
     let cluster = shop();
+    cluster.expect_drops(LbDrop::Denied);
+    cluster.expect_drops(LbDrop::OtherNetwork);
     let one = cluster.node(0);
     sh(one, "shoal network create -d overlay other
         shoal service create -d --name apart --network other -p 8080:80 shoal-web:1

@@ -6,7 +6,7 @@ use crate::{
     publish::ask_everywhere,
 };
 use anyhow::ensure;
-use shoal_tests::{Cluster, RequestLoop, WEB_IMAGE, patiently, wait_for, web_image};
+use shoal_tests::{Cluster, LbDrop, RequestLoop, WEB_IMAGE, patiently, wait_for, web_image};
 
 #[test]
 fn the_meshs_network_is_made_anew_larger_and_what_is_on_others_does_not_notice() {
@@ -58,6 +58,7 @@ fn the_meshs_network_is_made_anew_larger_and_what_is_on_others_does_not_notice()
 #[test]
 fn services_that_share_only_the_meshs_network_reach_each_other_by_published_ports_alone() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::OtherNetwork);
     let mut scene = Scene::on(&cluster);
     // One task on each node.
     scene.begin("apart-shop", 3, &["-p", "8155:80", "--replicas-max-per-node", "1"], &[]);

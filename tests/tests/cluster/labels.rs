@@ -1,11 +1,12 @@
 //! Policies that are set with the docker client, and which clients they allow.
 
 use crate::fixture::{Scene, cluster};
-use shoal_tests::{patiently, wait_for};
+use shoal_tests::{LbDrop, patiently, wait_for};
 
 #[test]
 fn a_service_answers_those_alone_whom_its_label_names() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::Denied);
     let mut scene = Scene::on(&cluster);
     scene.network("pol-app", &[]);
     let label = ["--network", "pol-app", "--label", "shoal.policy.allow-from=pol-friend"];
@@ -35,6 +36,7 @@ fn a_service_answers_those_alone_whom_its_label_names() {
 #[test]
 fn a_policy_closes_the_host_mode_port_of_a_service_without_a_network() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::Denied);
     let mut scene = Scene::on(&cluster);
     let flags = ["-p", "mode=host,published=8392,target=80", "--label", "shoal.policy.allow-from="];
     scene.begin("pol-host", 1, &flags, &[]);

@@ -10,6 +10,7 @@ mod binds;
 mod builds;
 mod buildx;
 mod cadvisor;
+mod checks;
 mod churn;
 mod compose;
 mod compose_takeover;

@@ -5,7 +5,7 @@ mod trouble;
 use crate::fixture::{Scene, cluster};
 use anyhow::ensure;
 use shoal_test_support::timing;
-use shoal_tests::{Cluster, RunningTask, patiently, provided, wait_for};
+use shoal_tests::{Cluster, LbDrop, Repaired, RunningTask, patiently, provided, wait_for};
 use std::{
     collections::BTreeMap,
     fs,
@@ -233,6 +233,12 @@ fn proxy(cluster: &Cluster, node: usize) -> u32 {
 #[test]
 fn a_policy_holds_with_the_proxy_and_without_it_and_the_proxy_outlives_its_daemon() {
     let cluster = &Cluster::builder().nodes(2).swarm().start().unwrap();
+    cluster.expect_drops(LbDrop::Denied);
+    cluster.expect_drops(LbDrop::OtherNetwork);
+    cluster.expect_drops(LbDrop::Internal);
+    cluster.expect_repair(Repaired::Process);
+    cluster.expect_error("its process was lost");
+    cluster.expect_error("requests between services are not balanced");
     cluster.load_image(&shoal_tests::web_image().unwrap()).unwrap();
     let mut scene = Scene::on(cluster);
     scene.network("app", &[]);
@@ -343,6 +349,7 @@ fn on_node(cluster: &Cluster, node: usize) -> String {
 #[test]
 fn the_tasks_of_a_removed_service_keep_their_policy_while_they_stop() {
     let cluster = &cluster();
+    cluster.expect_drops(LbDrop::Denied);
     let mut scene = Scene::on(cluster);
     scene.network("late", &[]);
     let here = on_node(cluster, 1);

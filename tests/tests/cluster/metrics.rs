@@ -1,7 +1,7 @@
 //! Metrics of a node.
 
 use crate::fixture::{MEMBERS, Scene, cluster, patient_wget};
-use shoal_tests::{metric_sum, patiently, repeated_syns, wait_for};
+use shoal_tests::{LbDrop, metric_sum, patiently, repeated_syns, wait_for};
 use std::{fs, path::Path};
 
 #[test]
@@ -112,6 +112,7 @@ fn an_open_connection_is_counted_as_active() {
 #[test]
 fn a_packet_that_isolation_drops_is_counted_with_its_reason() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::OtherNetwork);
     let mut scene = Scene::on(&cluster);
     // Both are in the subnet of `ingress`, where each service has a network of its own.
     let here = ["--constraint", "node.hostname==node2", "--publish"];

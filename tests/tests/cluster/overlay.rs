@@ -5,8 +5,8 @@ use anyhow::ensure;
 use rustix::process::{Pid, Signal, kill_process};
 use shoal_test_support::timing;
 use shoal_tests::{
-    Cluster, Datagrams, Load, Node, Page, RequestLoop, in_network_of, patiently, repeated_syns,
-    wait_for,
+    Cluster, Datagrams, LbDrop, Load, Node, OverlayDrop, Page, Repaired, RequestLoop,
+    in_network_of, patiently, repeated_syns, wait_for,
 };
 use std::{
     fs,
@@ -167,6 +167,7 @@ fn mtus_in_the_mesh(
 #[test]
 fn containers_and_clients_that_send_datagrams_get_their_maximum_length() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::Fragment);
     let mut scene = Scene::on(&cluster);
     scene.network("narrow-app", &[]);
     scene.begin("narrow-web", 3, &["--network", "narrow-app"], &[]);
@@ -457,6 +458,14 @@ fn nothing_is_interrupted_while_every_daemon_is_killed_and_started_again() {
 #[test]
 fn a_killed_overlay_process_or_a_deleted_device_is_back_within_seconds_with_names_and_tunnels() {
     let cluster = cluster();
+    cluster.expect_repair(Repaired::Process);
+    cluster.expect_repair(Repaired::Link);
+    cluster.expect_repair(Repaired::Attachment);
+    cluster.expect_drops(OverlayDrop::DeviceRefused);
+    cluster.expect_drops(LbDrop::Helper);
+    cluster.expect_error("the overlay device was deleted");
+    cluster.expect_error("no shoal net process");
+    cluster.expect_error("cannot update the data plane");
     let mut scene = Scene::on(&cluster);
     scene.network("net-app", &[]);
     scene.begin("net-web", 3, &["--network", "net-app"], &[]);

@@ -6,8 +6,8 @@ use crate::{
 };
 use anyhow::ensure;
 use shoal_tests::{
-    Cluster, EchoServer, Outside, RunningTask, busybox, echo, in_network_of, patiently, provided,
-    wait_for, web_image,
+    Cluster, EchoServer, LbDrop, Outside, RunningTask, busybox, echo, in_network_of, patiently,
+    provided, wait_for, web_image,
 };
 use std::{
     collections::BTreeSet,
@@ -73,6 +73,7 @@ fn meanwhile<T>(act: impl Fn(u16) + Sync, check: impl FnOnce() -> T) -> T {
 #[test]
 fn a_service_reaches_what_its_list_names_and_nothing_else_also_without_a_daemon() {
     let (cluster, outside) = start();
+    cluster.expect_drops(LbDrop::NotAllowed);
     let (manager, forbidden) = (cluster.node(0), Outside::FORBIDDEN.to_string());
     let mut scene = Scene::on(&cluster);
     scene.network("both", &["--ipv6"]);
@@ -168,6 +169,8 @@ fn a_service_reaches_what_its_list_names_and_nothing_else_also_without_a_daemon(
 #[test]
 fn a_stack_with_apt_and_pip_is_watched_gets_its_labels_and_reaches_nothing_else() {
     let (cluster, outside) = start();
+    cluster.expect_drops(LbDrop::NotAllowed);
+    cluster.expect_drops(LbDrop::Denied);
     let (manager, files) = (cluster.node(0), fs::canonicalize("policies").unwrap());
     let mirrors = cluster.directory().join("mirrors").display().to_string();
     let (files, httpd) = (files.display(), busybox().unwrap().display());
@@ -243,6 +246,9 @@ fn a_stack_with_apt_and_pip_is_watched_gets_its_labels_and_reaches_nothing_else(
 #[test]
 fn a_plan_names_exactly_the_connections_that_its_deployment_cuts() {
     let (cluster, _outside) = start();
+    cluster.expect_drops(LbDrop::NotAllowed);
+    cluster.expect_drops(LbDrop::Denied);
+    cluster.expect_drops(LbDrop::ClientRefused);
     let manager = cluster.node(0);
     let files = fs::canonicalize("policies").unwrap().display().to_string();
     let listed = Outside::site(9).to_string();

@@ -64,6 +64,7 @@ fn managers_that_were_off_until_their_certificates_had_ended_come_back_by_themse
 #[test]
 fn a_manager_that_lost_its_store_is_told_what_to_do_and_gets_all_of_it_again() {
     let cluster = managers(|_| {});
+    cluster.expect_error("is missing or empty");
     let (first, last) = (cluster.node(0), cluster.node(MANAGERS - 1));
     assert_eq!(write(first, "before").unwrap().0, 201);
     last.stop_daemon().unwrap();
@@ -89,6 +90,7 @@ fn a_manager_that_lost_its_store_is_told_what_to_do_and_gets_all_of_it_again() {
 #[test]
 fn a_node_with_a_damaged_membership_keeps_its_containers_and_resumes_when_it_is_mended() {
     let cluster = Cluster::builder().nodes(1).swarm().start().unwrap();
+    cluster.expect_error("the node cannot resume its membership of the swarm");
     let node = cluster.node(0);
     let docker = |args: &[&str]| node.docker(args).unwrap().ok().unwrap();
     cluster.load_image(&web_image().unwrap()).unwrap();
@@ -160,6 +162,7 @@ fn a_manager_with_a_full_disk_is_unreachable_and_works_again_when_there_is_room(
         let run = |command: &[&str]| node.run(command).unwrap().ok().unwrap();
         run(&["mkdir", "-p", &directory]);
         run(&["mount", "-t", "tmpfs", "-o", "size=32m", "disk", &directory]);
+        cluster.expect_error("No space left on device");
     });
     let (first, full) = (cluster.node(0), cluster.node(MANAGERS - 1));
     let directory = full.data_root().join("swarm").display().to_string();

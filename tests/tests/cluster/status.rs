@@ -252,6 +252,7 @@ fn on_a_small_disk(init: &[&str]) -> (Cluster, String) {
 #[test]
 fn a_full_disk_is_named_until_there_is_room() {
     let (cluster, directory) = on_a_small_disk(&[]);
+    cluster.expect_error("No space left on device");
     let node = cluster.node(0);
     let object = format!("node {}", node.name());
     cluster.load_image(&web_image().unwrap()).unwrap();

@@ -7,7 +7,7 @@ use shoal_labels::{
     FrontendKind, GROUP, HTTP_MAX_REQUESTS, PREFER, PREFER_LOCAL, SECOND_CHECK, TRAFFIC_LABELS,
     TrafficLabel, WAIT,
 };
-use shoal_tests::{Cluster, RunningTask, WEB_IMAGE, patiently, wait_for};
+use shoal_tests::{Cluster, LbDrop, RunningTask, WEB_IMAGE, patiently, wait_for};
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpStream},
     thread,
@@ -83,6 +83,8 @@ struct Scene {
 impl Scene {
     fn new() -> Scene {
         let cluster = own_swarm(3);
+        cluster.expect_drops(LbDrop::Denied);
+        cluster.expect_drops(LbDrop::ClientRefused);
         let create = "shoal service create -d --network app --stop-grace-period 0s";
         let script = format!(
             "shoal http enable --ca own; shoal network create -d overlay app

@@ -8,7 +8,7 @@ use crate::{
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{
-    Cluster, Outcome, Page, RunningTask, in_network_of, nslookup, patiently, wait_for,
+    Cluster, LbDrop, Outcome, Page, RunningTask, in_network_of, nslookup, patiently, wait_for,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -95,6 +95,7 @@ fn a_vip_answers_ping_and_udp() {
 #[test]
 fn a_container_on_another_network_gets_neither_name_nor_packet() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::OtherNetwork);
     let mut scene = Scene::on(&cluster);
     scene.network("vip-mine", &[]);
     scene.network("vip-theirs", &[]);

@@ -57,7 +57,12 @@ impl World {
     pub(crate) fn start(earlier: Option<PathBuf>) -> anyhow::Result<Self> {
         let access = if earlier.is_some() { Access::Public } else { Access::OpenToClients };
         let program = earlier.map_or_else(shoal, Ok)?;
-        let mut cluster = Cluster::builder().nodes(NODES).clients(1).without_daemons().start()?;
+        let mut cluster = Cluster::builder()
+            .nodes(NODES)
+            .clients(1)
+            .without_daemons()
+            .without_checks()
+            .start()?;
         cluster.set_access(HOME_NODE, access)?;
         for node in cluster.nodes() {
             disk::create(node)?;

@@ -2,11 +2,15 @@
 use super::{LABEL, NAME, Proxied, own_root, served, shoal, start_daemon, whole};
 use crate::fixture::{Scene, sh, sh_until};
 use anyhow::ensure;
-use shoal_tests::{Page, patiently, wait_for};
+use shoal_tests::{Page, Repaired, patiently, wait_for};
 
 #[test]
 fn a_node_without_a_daemon_follows_releases_and_routes_and_restarts_its_processes() {
     let Proxied(cluster) = &Proxied::on();
+    cluster.expect_repair(Repaired::Process);
+    cluster.expect_error("the HTTP proxy does not work; trying again: its process was lost");
+    cluster.expect_error("no shoal net process");
+    cluster.expect_error("cannot update the data plane");
     let (mut scene, manager, away) = (Scene::on(cluster), cluster.node(0), cluster.node(2));
     scene.network("away", &[]);
     let here = ["--network=away", "--constraint=node.hostname==node1"];

@@ -2,7 +2,7 @@
 
 use super::{Docker, LABEL};
 use crate::fixture::{Scene, cluster};
-use shoal_tests::{Page, WEB_IMAGE, patiently, wait_for};
+use shoal_tests::{LbDrop, Page, WEB_IMAGE, patiently, wait_for};
 
 /// Index of the worker that has the single containers. The tasks are on the first node.
 const WORKER: usize = 1;
@@ -34,6 +34,7 @@ fn a_single_container_and_a_task_of_another_node_find_each_other() {
 #[test]
 fn a_single_container_reaches_its_own_networks_only() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::OtherNetwork);
     let mut scene = Scene::on(&cluster);
     for (network, options) in [
         ("single-app", &["--attachable"][..]),

@@ -3,12 +3,13 @@
 use super::{Docker, LABEL};
 use crate::fixture::{SPARE, cluster};
 use anyhow::ensure;
-use shoal_tests::{nslookup, patiently, wait_for};
+use shoal_tests::{LbDrop, nslookup, patiently, wait_for};
 use std::{collections::BTreeSet, net::IpAddr};
 
 #[test]
 fn containers_of_one_network_find_each_other_and_others_reach_none() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::OtherNetwork);
     let docker = Docker::on(cluster.node(SPARE));
     docker.network("single-app");
     docker.network("single-other");

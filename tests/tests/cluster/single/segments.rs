@@ -4,7 +4,7 @@ use super::{Docker, LABEL};
 use crate::fixture::{SPARE, Scene, cluster};
 use anyhow::ensure;
 use shoal_links::NetNs;
-use shoal_tests::{Page, patiently, wait_for};
+use shoal_tests::{LbDrop, Page, patiently, wait_for};
 use std::{
     fs,
     net::{Ipv4Addr, UdpSocket},
@@ -112,6 +112,7 @@ fn keepalived_moves_an_address_that_neighbours_and_the_host_reach() {
 #[test]
 fn containers_on_a_bridge_are_neighbours_on_a_link() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::OtherNetwork);
     let docker = Docker::on(cluster.node(SPARE));
     let subnets = ["--ipv6", "--subnet", "172.29.52.0/24", "--subnet", "fd00:52::/64"];
     docker.ok(&[&["network", "create", "--label", LABEL][..], &subnets, &["link"]].concat());
@@ -160,6 +161,7 @@ fn containers_on_a_bridge_are_neighbours_on_a_link() {
 #[test]
 fn multicast_crosses_the_nodes_of_an_overlay_that_asks_for_it() {
     let cluster = cluster();
+    cluster.expect_drops(LbDrop::Fragment);
     let mut scene = Scene::on(&cluster);
     scene.network(
         "group",

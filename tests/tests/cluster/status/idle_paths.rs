@@ -4,7 +4,9 @@ use super::{healthy, named, status};
 use crate::fixture::{own_swarm, sh, sh_until};
 use anyhow::{Context as _, ensure};
 use rustix::process::{Pid, Signal, kill_process};
-use shoal_tests::{Node, RunningTask, WEB_IMAGE, in_network_of, metric_sum, patiently, wait_for};
+use shoal_tests::{
+    Node, OverlayDrop, RunningTask, WEB_IMAGE, in_network_of, metric_sum, patiently, wait_for,
+};
 use std::{net::UdpSocket, thread, time::Duration};
 
 /// With up to seven peers, a node starts all sessions at once.
@@ -47,6 +49,7 @@ fn advises_opening_a_port(node: &Node) -> anyhow::Result<bool> {
 #[test]
 fn a_blocked_port_is_found_without_traffic_and_told_apart_from_overload() {
     let cluster = own_swarm(NODES);
+    cluster.expect_drops(OverlayDrop::SendFailed);
     let manager = cluster.node(0);
     let faulty = cluster.node(FAULTY);
     let object = format!("node {}", faulty.name());

@@ -110,6 +110,7 @@ fn nothing_is_blamed_when_a_busy_nodes_link_has_returned() {
 #[test]
 fn a_proxy_that_does_not_run_is_moved_by_labels() {
     let cluster = own_swarm(2);
+    cluster.expect_error("port 80/tcp is in use");
     let [one, two] = [0, 1].map(|index| cluster.node(index));
     sh(
         one,

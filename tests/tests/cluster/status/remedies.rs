@@ -114,6 +114,7 @@ fn tasks_that_wait_for_a_node_or_a_volume_start() {
 #[test]
 fn hosts_begin_join_and_leave_a_cluster() {
     let cluster = Cluster::builder().nodes(2).start().unwrap();
+    cluster.expect_error("node.json is damaged");
     let [one, two] = [0, 1].map(|index| cluster.node(index));
     cluster.load_image(&web_image().unwrap()).unwrap();
     advised(one, "other", "node node1").follow("shoal init", &[]);

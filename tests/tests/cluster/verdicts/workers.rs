@@ -4,7 +4,7 @@ use crate::{
     first_steps::{run, steps},
     fixture::{own_swarm, sh, sh_fails, sh_until},
 };
-use shoal_tests::{Cluster, WEB_IMAGE, metric_sum};
+use shoal_tests::{Cluster, LbDrop, WEB_IMAGE, metric_sum};
 use std::thread;
 
 const MANUAL: &str = include_str!("../../../../docs/deploy/verify-workers.md");
@@ -27,6 +27,7 @@ fn the_manuals_worker_with_a_misspelt_database_is_rolled_back() {
 #[test]
 fn refused_and_forbidden_connections_roll_back_and_an_outage_does_not() {
     let cluster = own_swarm(2);
+    cluster.expect_drops(LbDrop::Denied);
     let node = cluster.node(0);
     let create = "shoal service create --network jobs --stop-signal SIGKILL";
     sh(
