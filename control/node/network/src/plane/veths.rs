@@ -319,6 +319,9 @@ impl Plane {
         {
             tracing::warn!(task, "cannot remove an interface of a container: {error:#}");
         }
+        // The record goes before the veth. If this daemon ends in between, the next one removes the
+        // rest. With a record, it would take the missing parts for damage and repair them.
+        let _ = fs::remove_file(self.paths.endpoints.join(format!("{task}.json")));
         let ifname = host_ifname(task);
         if let Err(error) = self.with_lb(|lb| lb.detach_container(&ifname)) {
             tracing::warn!(task, %error, "cannot detach a BPF program");
@@ -330,7 +333,6 @@ impl Plane {
         if let Err(error) = tokio::task::block_in_place(|| NetNs::remove(&path)) {
             tracing::warn!(task, %error, "cannot remove a network namespace");
         }
-        let _ = fs::remove_file(self.paths.endpoints.join(format!("{task}.json")));
         // The addresses are freed last, because the veth had them until now.
         self.core.change(|state| state.handle_detached(task));
     }
