@@ -6,7 +6,7 @@ mod rules;
 
 pub use rules::Dropped;
 
-use crate::{Cluster, Node, http, in_network_of, node::metrics_url, program};
+use crate::{Cluster, LbDrop, Node, http, in_network_of, node::metrics_url, program};
 use parking_lot::Mutex;
 use rules::{Expected, Line, Record};
 use shoal_common::repairs::Repaired;
@@ -99,6 +99,10 @@ impl Cluster {
         if !program::is_test() || thread::panicking() {
             return Vec::new();
         }
+        // The ingress proxy may still close its connections to a task that has lost its route.
+        if self.nodes().iter().any(|node| node.exec_root().join("http.log").exists()) {
+            self.expect_drops(LbDrop::OtherNetwork);
+        }
         let records = self.records();
         let checks = self.checks().lock();
         let mut found = Vec::new();
@@ -128,6 +132,12 @@ impl Cluster {
 impl Checks {
     pub(crate) fn expect_drops(&mut self, reason: Dropped) {
         self.expected.drops.push(reason);
+    }
+
+    /// Releases up to 0.6 log the end of a leader's term as an error.
+    pub(crate) fn expect_earlier_release(&mut self) {
+        let errors = ["lost its leadership", "does not lead the swarm", "does not have a leader"];
+        self.expected.errors.extend(errors);
     }
 
     /// Keeps what the checks need from the logs in a node's run directory, before a boot empties it.

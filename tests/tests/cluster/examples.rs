@@ -118,6 +118,7 @@ fn the_web_application_serves_its_database_over_https_and_backs_it_up() {
 fn the_web_application_is_restored_copied_to_staging_and_removed() {
     let Some(postgres) = provided("SHOAL_POSTGRES", "PostgreSQL") else { return };
     let cluster = own_swarm(1);
+    cluster.expect_drops(LbDrop::Denied);
     let node = cluster.node(0);
     let (restore, clean_up) = split(deploy_web_application(&cluster, &postgres), "Clean up");
     follow(cluster.nodes(), restore, str::to_owned);

@@ -6,7 +6,7 @@ use crate::{
 };
 use anyhow::{Context as _, ensure};
 use serde_json::json;
-use shoal_tests::{Cluster, RunningTask, patiently, provided, wait_for};
+use shoal_tests::{Cluster, LbDrop, RunningTask, patiently, provided, wait_for};
 use std::path::Path;
 
 const PAGE: &str = include_str!("../../../docs/examples/postgres/README.md");
@@ -114,6 +114,7 @@ fn clients_of_one_name_write_again_after_a_switchover_and_a_dead_host() {
     let (failover, clean_up) = split(rest, "Clean up");
     let mut hosts = own_swarm(3);
     let cluster = &hosts;
+    cluster.expect_drops(LbDrop::Denied);
     deploy(cluster, deployment, &postgres, &patroni);
     let app = cluster.wait_for_tasks("pg_app", 1, patiently()).unwrap().remove(0);
     let members = cluster.wait_for_tasks("pg_db", 3, patiently()).unwrap();

@@ -7,7 +7,7 @@ use crate::{
     status::advised,
 };
 use serde_json::{Value, json};
-use shoal_tests::{Access, Node, Sites, web_image};
+use shoal_tests::{Access, LbDrop, Node, Sites, web_image};
 use std::{fs, path::Path};
 
 const EXAMPLE: &str = include_str!("../../../../docs/examples/monitoring/README.md");
@@ -56,6 +56,8 @@ fn wait_for_series(manager: &Node, query: &str) {
 fn the_manuals_job_scrapes_nodes_and_tasks_behind_nat_and_bad_endpoints_fail_alone() {
     let Some(programs) = programs("one job, with a real Prometheus") else { return };
     let sites = Sites::start(&[Access::Public, Access::Nat]).unwrap();
+    sites.expect_drops(LbDrop::Denied);
+    sites.expect_drops(LbDrop::Internal);
     let manager = sites.node(0);
     manager.serve_tls(&[]).unwrap();
     sites.form(2).unwrap();

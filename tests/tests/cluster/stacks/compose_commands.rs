@@ -1,5 +1,6 @@
 //! The everyday commands of `shoal compose`, for a database on another node than the client's.
 use crate::fixture::{own_swarm, sh, sh_fails};
+use shoal_tests::LbDrop;
 
 const PROJECT: &str = r#"
 mkdir -p shop/src; cd shop; echo hunter2 >password
@@ -29,6 +30,7 @@ echo 'services: { web: { environment: [MODE=override] } }' >compose.override.yam
 #[test]
 fn a_project_is_run_with_the_commands_of_compose() {
     let cluster = own_swarm(2);
+    cluster.expect_drops(LbDrop::Denied);
     let node = cluster.node(0);
     sh(node, PROJECT);
     let script = |line: &str| format!("cd shop/src; c() {{ shoal compose \"$@\"; }}; {line}");
