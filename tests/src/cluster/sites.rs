@@ -83,18 +83,6 @@ impl Sites {
         self.node(index).docker(&join)?.ok().map(drop)
     }
 
-    /// Reconnects a node's outer router with the public address that ends in `last`. The router
-    /// forgets its mappings, also if the address stays the same.
-    pub fn reconnect_router(&self, index: usize, last: u8) -> anyhow::Result<()> {
-        self.routers[&index][0].script(&format!(
-            "ip -4 address flush dev eth0\n\
-             ip address add {}/24 dev eth0\n\
-             ip route replace default via {}",
-            Segment::Nodes.v4(last),
-            Segment::Nodes.v4(ROUTER)
-        ))
-    }
-
     /// Returns the bytes that a node has received on its uplink.
     pub fn received_bytes(&self, index: usize) -> anyhow::Result<u64> {
         let table = fs::read_to_string(format!("/proc/{}/net/dev", self.node(index).holder()))?;
@@ -147,6 +135,18 @@ impl Cluster {
         self.wire.join(&routers[0], Segment::Nodes, index)?;
         self.routers.insert(index, routers);
         Ok(())
+    }
+
+    /// Reconnects a node's outer router with the public address that ends in `last`. The router
+    /// forgets its mappings, also if the address stays the same.
+    pub fn reconnect_router(&self, index: usize, last: u8) -> anyhow::Result<()> {
+        self.routers[&index][0].script(&format!(
+            "ip -4 address flush dev eth0\n\
+             ip address add {}/24 dev eth0\n\
+             ip route replace default via {}",
+            Segment::Nodes.v4(last),
+            Segment::Nodes.v4(ROUTER)
+        ))
     }
 
     fn start_router(&self, name: &str, lan: &str, access: Access) -> anyhow::Result<Host> {
