@@ -31,6 +31,7 @@ mod outcome;
 mod outside;
 mod paths;
 mod postgres;
+pub mod probes;
 mod program;
 pub mod report;
 mod request_loop;
