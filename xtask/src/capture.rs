@@ -33,6 +33,22 @@ pub(crate) fn capture(
     command: &mut Command,
     name: &str,
     max_silence: Duration,
+    on_result: impl FnMut(Ended<'_>),
+) -> anyhow::Result<Captured> {
+    follow(command, name, max_silence, |_| (), on_result)
+}
+
+/// Like [`capture`], and also prints the output as it arrives.
+pub(crate) fn show(command: &mut Command, name: &str) -> anyhow::Result<Captured> {
+    let print = |chunk: &[u8]| print!("{}", String::from_utf8_lossy(chunk));
+    follow(command, name, MAX_SILENCE, print, |_| ())
+}
+
+fn follow(
+    command: &mut Command,
+    name: &str,
+    max_silence: Duration,
+    on_output: impl Fn(&[u8]),
     mut on_result: impl FnMut(Ended<'_>),
 ) -> anyhow::Result<Captured> {
     let (reader, writer) = io::pipe()?;
@@ -49,6 +65,7 @@ pub(crate) fn capture(
         match chunks.recv_timeout(POLL) {
             Ok(chunk) => {
                 last_output = Instant::now();
+                on_output(&chunk);
                 printed.extend(chunk);
                 while let Some(length) = printed[taken..].iter().position(|byte| *byte == b'\n') {
                     let line = String::from_utf8_lossy(&printed[taken..taken + length]);

@@ -15,6 +15,7 @@ mod docs;
 mod durations;
 mod earlier;
 mod examples;
+mod fault_matrix;
 mod first_steps;
 mod fuzz;
 mod machine;

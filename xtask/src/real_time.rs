@@ -12,13 +12,14 @@ use std::{
 };
 
 /// The directories with tests that run on the real clock.
-const SCANNED: [&str; 7] = [
+const SCANNED: [&str; 8] = [
     "control",
     "dataplane",
     "runtime",
     "ebpf/packet-tests",
     "tests/fuzz/src",
     "tests/tests/cluster",
+    "tests/tests/fault_matrix",
     "tests/tests/projects",
 ];
 

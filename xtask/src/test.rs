@@ -2,7 +2,9 @@
 
 use crate::{
     cargo::{self, Incremental},
-    checks, earlier, examples, machine,
+    checks, earlier, examples,
+    fault_matrix::{self, Faults},
+    machine,
     needs::{self, Selection},
     object, process, real_time, setup, soak,
     suites::{Item, Suite, Suites},
@@ -39,7 +41,8 @@ pub(crate) type Environment = Vec<(&'static str, String)>;
 /// What a run includes.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Run only the tests whose name contains this, and no other check
+    /// Run only the tests whose name contains this, and no other check. `fault_matrix` runs the fault
+    /// matrix, and `fault_matrix::NAME,…` some of its faults
     #[arg(long, value_name = "NAME")]
     filter: Option<String>,
     /// Build and run only the tests of this crate, such as shoal-decisions, and no other check
@@ -63,7 +66,8 @@ pub(crate) struct Options {
     /// Check the claims about real time, one test at a time. Run nothing else meanwhile
     #[arg(long, conflicts_with_all = ["slow", "package", "clusters"])]
     timing: bool,
-    /// Run all suites with further seeds, the longest scenarios, a short soak test and an eBPF rebuild
+    /// Run all suites with further seeds, the longest scenarios, a short soak test, the fault matrix and
+    /// an eBPF rebuild
     #[arg(long)]
     long: bool,
     /// Also test upgrades, from the last release or from this commit or program
@@ -89,6 +93,15 @@ impl Options {
             &[Suite::Slow, Suite::Alone]
         } else {
             &[Suite::Quick]
+        }
+    }
+
+    /// Returns the faults of the fault matrix that this run includes, if any.
+    fn faults(&self) -> Option<Faults<'_>> {
+        match &self.filter {
+            Some(filter) if self.package.is_none() => Faults::of_filter(filter),
+            None if self.timing || (self.long && self.is_whole()) => Some(Faults::ALL),
+            _ => None,
         }
     }
 
@@ -123,7 +136,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 fn run_suites(options: &Options, suites: &Suites) -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
     let start = Instant::now();
-    let mut environment = Selection::of_items(suites.items(options.suites())).provide()?;
+    let matrix = options.faults().map(|_| fault_matrix::item());
+    let items = suites.items(options.suites()).chain(&matrix);
+    let mut environment = Selection::of_items(items).provide()?;
     object::provide()?;
     environment.extend(settings(options)?);
     tally.took(start, "setup");
@@ -158,6 +173,9 @@ fn run_suites(options: &Options, suites: &Suites) -> anyhow::Result<Tally> {
         if options.long {
             soak::as_test(&clusters, &environment, &mut tally)?;
             checks::ebpf_objects(&mut tally)?;
+        }
+        if let Some(faults) = options.faults() {
+            fault_matrix::run(faults, &clusters, &environment, &mut tally)?;
         }
     }
     Ok(tally)
@@ -216,6 +234,7 @@ fn run_selection(options: &Options, suites: &Suites) -> anyhow::Result<Tally> {
         Some(name) if options.lib => Scope::Library(name),
         Some(name) => Scope::Crate(name),
         None if options.clusters.is_some() => Scope::Clusters,
+        None if options.filter.is_some() && options.faults().is_some() => Scope::Clusters,
         None => Scope::All,
     };
     let programs = options.build().run(scope)?.programs;
@@ -223,6 +242,9 @@ fn run_selection(options: &Options, suites: &Suites) -> anyhow::Result<Tally> {
 
     let claims = options.timing.then(|| real_time::Claims::find(&programs)).transpose()?;
     let is_selected = |program: &TestProgram, test: &str| {
+        if test == fault_matrix::NAME {
+            return options.faults().is_some();
+        }
         options.filter.as_ref().is_none_or(|filter| test.contains(filter))
             && claims.as_ref().is_none_or(|claims| claims.has(program, test))
     };
@@ -239,6 +261,9 @@ fn run_selection(options: &Options, suites: &Suites) -> anyhow::Result<Tally> {
         let runner = Runner::new(&environment);
         tally.merge(runner.side_by_side(plan(false)));
         tally.merge(runner.one_at_a_time(&plan(true)));
+        if let Some(faults) = options.faults() {
+            fault_matrix::run(faults, &programs, &environment, &mut tally)?;
+        }
     }
     Ok(tally)
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     cargo::{self, Incremental},
-    process, simulate,
+    fault_matrix, process, simulate,
     suites::Item,
     test::heading,
     workspace,
@@ -53,7 +53,12 @@ impl TestProgram {
     }
 
     pub(crate) fn items(&self) -> BTreeSet<Item> {
-        self.tests.iter().map(|test| self.item(test)).collect()
+        self.tests_of_suites().map(|test| self.item(test)).collect()
+    }
+
+    /// Returns the tests that belong to a suite, which are all but the fault matrix.
+    pub(crate) fn tests_of_suites(&self) -> impl Iterator<Item = &String> {
+        self.tests.iter().filter(|test| *test != fault_matrix::NAME)
     }
 
     /// Returns the tests whose names contain `filter`.

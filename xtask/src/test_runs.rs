@@ -1,7 +1,7 @@
 //! Runs the test programs. libtest-mimic schedules the runs, and prints a line for each.
 
 use crate::{
-    capture::{Captured, MAX_SILENCE, capture},
+    capture::{Captured, MAX_SILENCE, capture, show},
     machine,
     outcome::Outcome,
     progress::Progress,
@@ -49,7 +49,7 @@ pub(crate) fn plan(
         let mut add = |name: String, tests: Vec<String>| {
             runs.push(TestRun { name, program: program.clone(), cost: cost(&tests), tests });
         };
-        let mut tests = program.tests.clone();
+        let mut tests = Vec::from_iter(program.tests_of_suites().cloned());
         tests.retain(|test| is_selected(program, test));
         if program.multi_node {
             for (index, group) in shared_clusters::group(tests, cost).into_iter().enumerate() {
@@ -188,8 +188,7 @@ fn cores() -> usize {
 /// Runs tests, shows what they print and counts them.
 pub(crate) fn stream(command: &mut Command, name: &str, tally: &mut Tally) -> anyhow::Result<()> {
     let start = Instant::now();
-    let Captured { end, output, .. } = capture(command, name, MAX_SILENCE, |_| ())?;
-    print!("{output}");
+    let Captured { end, output, .. } = show(command, name)?;
     tally.took(start, name);
     count(&output, end, name, tally);
     Ok(())
