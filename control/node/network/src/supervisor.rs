@@ -320,7 +320,8 @@ impl NetSupervisor {
                 },
                 None => {
                     if let Some(pid) = lost {
-                        self.record_loss(pid, "it had exited");
+                        // The device goes with the process, and the process with the device.
+                        self.record_loss(pid, "it had exited, or shoal0 was deleted");
                     }
                     self.end_unreachable().await?;
                     self.start(false).await?
