@@ -115,6 +115,7 @@ impl HealthMonitor {
         let mut before = NodeHealth::default();
         let (mut time, mut instant) = (now(), Instant::now());
         let mut measured: Option<Instant> = None;
+        let mut suspected: Option<Instant> = None;
         let interval = shoal_common::timer("SHOAL_HEALTH_INTERVAL", READ_INTERVAL);
         loop {
             let mut reading = block_in_place(|| self.read());
@@ -132,6 +133,10 @@ impl HealthMonitor {
             if measure {
                 measured = Some(Instant::now());
                 self.measure_paths(&mut before).await;
+            } else if suspected.is_none_or(|last| last.elapsed() >= MEASURE_INTERVAL)
+                && self.measure_paths_to_avoided(&mut before).await
+            {
+                suspected = Some(Instant::now());
             }
             let next = Instant::now() + interval;
             while before != NodeHealth::default() && Instant::now() + RECHECK_INTERVAL < next {
@@ -162,6 +167,27 @@ impl HealthMonitor {
             }
             Err(error) => tracing::debug!(%error, "cannot measure the paths to the other nodes"),
         }
+    }
+
+    /// A lossy path looks like a bad task, and the overlay measures loss only every ten minutes. Adds
+    /// the new problems to the reading, for the next one to confirm. Returns whether it has measured.
+    async fn measure_paths_to_avoided(&self, reading: &mut NodeHealth) -> bool {
+        let ejected = reading.ejected.iter().map(|one| one.task.as_str());
+        let tasks = ejected.chain(reading.traffic.avoided.iter().map(|one| one.task.as_str()));
+        let keys = self.sources.plane.responsive_peers_of(&tasks.collect());
+        if keys.is_empty() {
+            return false;
+        }
+        tracing::debug!(paths = keys.len(), "measuring the paths to the nodes of avoided tasks");
+        match self.sources.plane.measure_paths(keys).await {
+            Ok(overlay) => {
+                let mut found = overlay.faulty_paths(now());
+                found.retain(|path| !reading.paths.iter().any(|known| is_same(known, path)));
+                reading.paths.extend(found);
+            }
+            Err(error) => tracing::debug!(%error, "cannot measure the paths to the other nodes"),
+        }
+        true
     }
 
     /// An idle overlay cannot tell its own outage from a blocked port, and its retries back off.

@@ -339,6 +339,19 @@ impl NodeState {
         silent.map(|peer| peer.node_id.clone()).collect()
     }
 
+    /// Returns the public keys of the peers that run the tasks with these ids, unless they are silent.
+    pub(crate) fn responsive_peers_of(&self, tasks: &BTreeSet<&str>) -> BTreeSet<String> {
+        if tasks.is_empty() {
+            return BTreeSet::new();
+        }
+        let all = self.table.services.iter().flat_map(|service| &service.tasks);
+        let wanted = all.filter(|task| tasks.contains(task.id.as_str()));
+        let nodes = BTreeSet::from_iter(wanted.map(|task| &task.node_id));
+        let peers = self.table.peers.iter().filter(|peer| nodes.contains(&peer.node_id));
+        let keys = peers.map(|peer| peer.public_key.clone());
+        keys.filter(|key| !self.silent_since.contains_key(key)).collect()
+    }
+
     /// Call this every second.
     pub(crate) fn handle_tick(&mut self, now: Instant) {
         // A longer silence alone is not worth rewriting the tables.

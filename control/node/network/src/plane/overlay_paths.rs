@@ -60,6 +60,11 @@ impl Plane {
         Duration::from_secs_f64(longest.min(1.0))
     }
 
+    /// The public keys of the peers that run the tasks with these ids, unless they are silent.
+    pub fn responsive_peers_of(&self, tasks: &BTreeSet<&str>) -> BTreeSet<String> {
+        self.core.read().responsive_peers_of(tasks)
+    }
+
     /// The overlay with only the peers whose paths may have a problem, by the last status.
     pub fn suspect_paths(&self) -> Overlay {
         inspect::suspect_paths(&self.status.lock())

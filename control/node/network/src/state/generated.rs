@@ -452,3 +452,16 @@ fn a_helper_that_cannot_start_is_reported_until_it_runs() {
     node.report_net();
     assert_eq!(reported(&node), [""; 0]);
 }
+
+#[test]
+fn only_the_path_to_another_nodes_task_is_worth_a_measurement_and_only_while_it_responds() {
+    let mut node = Node::running();
+    let tasks = vec![task("far", "n2", true, 12), task("near", "n1", true, 13)];
+    node.state.handle_table(2, &table(tasks));
+    let peer = BTreeSet::from(["k".to_owned()]);
+    assert_eq!(node.state.responsive_peers_of(&["far", "near"].into()), peer);
+    assert_eq!(node.state.responsive_peers_of(&["near", "gone"].into()), BTreeSet::new());
+    node.state.handle_silent_peers(&peer, node.now);
+    assert_eq!(node.state.responsive_peers_of(&["far"].into()), BTreeSet::new());
+    assert_eq!(node.state.silent_peers(), ["n2".to_owned()].into());
+}
