@@ -66,6 +66,10 @@ pub(super) struct Agenda {
     /// What `shoal net` has set. `None` while that is not known.
     pub(super) overlay: Option<OverlaySettings>,
     xdp: Option<XdpPlace>,
+    /// Containers whose records could not be written. Each reading tries again.
+    outdated_records: BTreeSet<String>,
+    /// Whether a container's MTU could not be set. The next reading tries again.
+    has_outdated_mtus: bool,
 }
 
 #[derive(Default)]
@@ -100,6 +104,8 @@ impl Default for Agenda {
             host_links: BTreeSet::new(),
             overlay: None,
             xdp: None,
+            outdated_records: BTreeSet::new(),
+            has_outdated_mtus: false,
         }
     }
 }
@@ -242,8 +248,16 @@ impl NodeState {
                     self.fail(error, now);
                 }
             }
-            // The next update tries again, if the container still exists.
-            (Command::SetMtu { .. } | Command::WriteRecord { .. }, Outcome::Failed(_)) => {}
+            (Command::SetMtu { container, .. }, Outcome::Failed(_)) => {
+                let runs = self.local.get(&container).is_some_and(|endpoint| endpoint.serving);
+                self.agenda.has_outdated_mtus |= runs;
+            }
+            (Command::WriteRecord { container }, Outcome::Failed(_)) => {
+                self.agenda.outdated_records.insert(container);
+            }
+            (Command::WriteRecord { container }, _) => {
+                self.agenda.outdated_records.remove(&container);
+            }
             (_, Outcome::Failed(error)) => self.fail(error, now),
             (Command::AttachXdp { uplink, address }, _) => {
                 self.agenda.xdp = Some(XdpPlace { uplink, address });
@@ -255,7 +269,7 @@ impl NodeState {
                 }
             }
             (Command::Apply(step, update), _) => self.handle_step(step, &update, now),
-            (Command::Read(_) | Command::ReadPolicies | Command::WriteRecord { .. }, _) => {}
+            (Command::Read(_) | Command::ReadPolicies, _) => {}
         }
     }
 
@@ -266,6 +280,8 @@ impl NodeState {
         }
         let shared = inventory.links.iter().filter(|(ifname, _)| !is_of_container(ifname));
         self.agenda.host_links = shared.map(|(_, link)| link.ifindex).collect();
+        let outdated = self.agenda.outdated_records.iter().cloned();
+        self.agenda.queue.extend(outdated.map(|container| Command::WriteRecord { container }));
         let compared = self.compare(&inventory);
         let due = self.repairs.handle_comparison(compared, now);
         if !due.is_empty() {
@@ -291,6 +307,8 @@ impl NodeState {
         if self.agenda.round.is_awaited {
             self.agenda.expect_changes();
             self.queue_update();
+        } else if self.agenda.has_outdated_mtus {
+            self.queue_mtus();
         }
     }
 
@@ -363,13 +381,18 @@ impl NodeState {
     }
 
     fn queue_update(&mut self) {
+        self.queue_mtus();
+        self.agenda.queue.push_back(Command::ReadPolicies);
+    }
+
+    fn queue_mtus(&mut self) {
+        self.agenda.has_outdated_mtus = false;
         for (container, endpoint) in &self.local {
             let mtu = veth_mtu(self.node.overlay_mtu, endpoint.max_mtu);
             if endpoint.mtu != mtu {
                 self.agenda.queue.push_back(Command::SetMtu { container: container.clone(), mtu });
             }
         }
-        self.agenda.queue.push_back(Command::ReadPolicies);
     }
 
     fn queue_steps(&mut self, in_force: &BTreeMap<u32, EgressPolicy>, now: Instant) {
