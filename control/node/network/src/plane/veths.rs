@@ -313,15 +313,20 @@ impl Plane {
     pub async fn detach(&self, task: &str) {
         self.ports.lock().release(task);
         let endpoint = self.core.change(|state| state.handle_detaching(task));
+        // If this daemon ends now, the record leads the next one to what is left. It must not take the
+        // missing parts of a running container for damage.
+        if let Some(endpoint) = &endpoint
+            && let Err(error) =
+                self.record(task, &LocalEndpoint { serving: false, ..endpoint.clone() })
+        {
+            tracing::debug!(task, "cannot record that a container has ended: {error:#}");
+        }
         self.return_to_plugins(task).await;
         if let Some(endpoint) = endpoint
             && let Err(error) = self.detach_children(&endpoint).await
         {
             tracing::warn!(task, "cannot remove an interface of a container: {error:#}");
         }
-        // The record goes before the veth. If this daemon ends in between, the next one removes the
-        // rest. With a record, it would take the missing parts for damage and repair them.
-        let _ = fs::remove_file(self.paths.endpoints.join(format!("{task}.json")));
         let ifname = host_ifname(task);
         if let Err(error) = self.with_lb(|lb| lb.detach_container(&ifname)) {
             tracing::warn!(task, %error, "cannot detach a BPF program");
@@ -333,6 +338,7 @@ impl Plane {
         if let Err(error) = tokio::task::block_in_place(|| NetNs::remove(&path)) {
             tracing::warn!(task, %error, "cannot remove a network namespace");
         }
+        let _ = fs::remove_file(self.paths.endpoints.join(format!("{task}.json")));
         // The addresses are freed last, because the veth had them until now.
         self.core.change(|state| state.handle_detached(task));
     }
