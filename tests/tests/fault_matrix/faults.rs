@@ -1,7 +1,7 @@
 //! The table of faults. Node 2 suffers, unless a fault says otherwise.
 //!
-//! A stream is named by the node where its probes start or enter. The lasting connection of node 1 ends
-//! on node 2, that of node 2 on node 3, and that of node 3 on node 1.
+//! A stream is named by the node where its probes start or enter. The lasting connections go from
+//! node 1 to node 2, from node 2 to node 3, and from node 3 to node 1.
 
 mod backends;
 mod controls;

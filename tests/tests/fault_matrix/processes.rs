@@ -47,7 +47,7 @@ impl Processes {
 
     pub(crate) fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         for process in &self.0 {
-            ensure!(process.signal(signal)?, "process {} has ended by itself", process.pid);
+            ensure!(process.signal(signal)?, "process {} has already exited", process.pid);
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Tells a peer the MTU of this node's uplink. A link drops longer packets before the node sees them,
 //! and the peer's own probes would need half a minute to find that.
 //!
-//! The notice is an ICMP echo like those of [`crate::peers::echo`], and the reply repeats its data. A
+//! The notice is an ICMP echo (see [`crate::peers::echo`]), and the reply repeats its data. A
 //! peer that does not know the notice passes it to its kernel, whose reply also ends the repeats.
 
 use crate::peers::echo::{OverlayAddresses, REPLY, REQUEST, echo, from_peer};

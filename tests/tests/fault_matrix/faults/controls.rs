@@ -1,4 +1,4 @@
-//! Trials without a fault. They show what the probes, an update and a stopped daemon cost by themselves.
+//! Trials without a fault. They show what the probes, an update and a stopped daemon cost on their own.
 
 use super::{Fault, helpers};
 use crate::trial::Trial;
