@@ -21,7 +21,7 @@ use crate::{
 use files::RuntimeFiles;
 use shoal_common::{spawn, tick};
 use shoal_dns::{DomainResolver, Forwarder, NameServerState};
-use shoal_links::Links;
+use shoal_links::{Links, LinksError};
 use shoal_overlay::{EngineConfig, Offload, PrivateKey};
 use shoal_processes::{ControlSocket, deleted};
 use std::{
@@ -116,7 +116,7 @@ pub enum NetError {
     Engine(#[from] shoal_overlay::OverlayError),
     /// Configuring the device failed.
     #[error(transparent)]
-    Links(#[from] shoal_links::LinksError),
+    Links(#[from] LinksError),
     /// The engine's thread ended, so no packets are carried. The daemon starts another process.
     #[error("the overlay engine of {0} ended")]
     EngineEnded(String),
@@ -273,6 +273,7 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
                 if !process.engine.is_running() {
                     return Err(NetError::EngineEnded(process.device.clone()));
                 }
+                process.check_device_name().await?;
                 // While a table is being applied, it is saved afterwards.
                 if let Ok(mut state) = process.state.try_lock() {
                     process.follow_host(&mut state);
@@ -337,6 +338,17 @@ fn listen(socket: &Path) -> io::Result<Listener> {
 }
 
 impl Process {
+    /// Fails if another program has renamed the TUN device. That device ends with this process, and
+    /// the next process creates one with the right name. The kernel's WireGuard would keep its port.
+    async fn check_device_name(&self) -> Result<(), NetError> {
+        if let AnyEngine::Userspace(_) = self.engine
+            && let Err(error @ LinksError::NoLink(_)) = self.links.index(&self.device).await
+        {
+            return Err(error.into());
+        }
+        Ok(())
+    }
+
     /// Serves WireGuard's tools until the process ends.
     fn serve_tools(self: &Arc<Process>) -> Option<Socket> {
         let device = &self.device;

@@ -321,7 +321,7 @@ impl NetSupervisor {
                 None => {
                     if let Some(pid) = lost {
                         // The device goes with the process, and the process with the device.
-                        self.record_loss(pid, "it had exited, or shoal0 was deleted");
+                        self.record_loss(pid, "it had exited, or shoal0 was deleted or renamed");
                     }
                     self.end_unreachable().await?;
                     self.start(false).await?
