@@ -396,14 +396,22 @@ impl Comparison<'_> {
         }
     }
 
-    /// A task's losses in a window, if they may be added to its losses in other channels.
-    pub(crate) fn rare_losses(&self, task: &str, window: usize) -> Option<Contrast> {
+    /// A task's events in a window, if they may be added to its events in other channels.
+    pub(crate) fn rare_events(
+        &self,
+        task: &str,
+        symptom: Symptom,
+        window: usize,
+    ) -> Option<Contrast> {
         let sums = self.tasks.get(task)?;
         let window = window.min(sums.span);
-        let losses = self.contrast(sums, index_of(Symptom::Lossy), window);
-        let counts = losses.is_rare_among_peers()
-            && !self.is_one_clients_doing(sums, Symptom::Lossy, window);
-        counts.then_some(losses)
+        let events = self.contrast(sums, index_of(symptom), window);
+        // Only the channels in which it is silent count, or their peers' responses would.
+        let is_relevant = symptom != Symptom::Silent || events.own.bad > 0 && !self.is_crowded;
+        let counts = is_relevant
+            && events.is_rare_among_peers()
+            && !self.is_one_clients_doing(sums, symptom, window);
+        counts.then_some(events)
     }
 
     /// A task that gets more than its share is slow because of that, and is not sick.

@@ -10,10 +10,10 @@ mod channel;
 mod contrast;
 mod judge;
 mod kept;
-mod loss;
 mod odds;
 mod outcomes;
 mod overload;
+mod pooled;
 mod sentence;
 mod service;
 #[cfg(test)]

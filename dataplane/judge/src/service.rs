@@ -3,8 +3,8 @@ use crate::{
     Channel, Lineup, Outcomes, Source, Symptom, TroubleKind, Verdict,
     channel::{Comparison, History},
     kept::KeptConnections,
-    loss,
     overload::Overload,
+    pooled,
     sentence::{Evidence, Past, Sentence, Sign},
 };
 use std::{collections::BTreeMap, time::Duration};
@@ -118,7 +118,7 @@ fn judge_tasks<'a>(
         let signs = comparisons.iter().filter_map(|(channel, comparison)| {
             Some(Sign { symptom: comparison.symptom(task, verdict)?, channel: *channel })
         });
-        let signs = signs.chain(loss::pooled_sign(comparisons, task, verdict));
+        let signs = signs.chain(pooled::signs(comparisons, task, verdict));
         let sign = signs.filter(|sign| may_judge(sign.symptom, was_avoided, avoided, lineup)).min();
         let Some(mut sentence) = before.or(sign.map(|sign| Sentence::new(sign, now))) else {
             continue;

@@ -15,10 +15,12 @@ struct Traffic {
     rate: f64,
     /// The share of them with a loss.
     lost: f64,
+    /// Whether requests get no response.
+    is_hung: bool,
 }
 
-const TCP: Traffic = Traffic { source: Source::Connections, rate: 0.5, lost: 0.0 };
-const UDP: Traffic = Traffic { source: Source::Datagrams, rate: 0.5, lost: 0.0 };
+const TCP: Traffic = Traffic { source: Source::Connections, rate: 0.5, lost: 0.0, is_hung: false };
+const UDP: Traffic = Traffic { source: Source::Datagrams, ..TCP };
 
 fn outcomes(traffic: Traffic, random: &mut Random) -> Outcomes {
     let mut outcomes = Outcomes::default();
@@ -30,7 +32,7 @@ fn outcomes(traffic: Traffic, random: &mut Random) -> Outcomes {
     outcomes.opened = u64::from(is_tcp);
     outcomes.retransmitted = u64::from(is_tcp && is_lost);
     outcomes.record_request(1);
-    if is_tcp || !is_lost {
+    if !traffic.is_hung && (is_tcp || !is_lost) {
         outcomes.record_answer(1, Duration::from_millis(1));
     }
     outcomes
@@ -79,5 +81,31 @@ fn a_task_does_not_stand_out_for_its_mix_of_traffic() {
         }
         let all = [line, line, Traffic { lost: 0.01, ..UDP }];
         assert_eq!(first_verdict(seed, &all, &all), None, "seed {seed}");
+    }
+}
+
+#[test]
+fn silence_on_several_channels_is_evidence_together() {
+    let ordinary = Traffic { rate: 0.2, ..TCP };
+    let hung = Traffic { is_hung: true, ..ordinary };
+    let unused = Traffic { rate: 0.0, ..ordinary };
+    let rounds = |first: &[Traffic]| -> u32 {
+        let of_seed = |seed| first_verdict(seed, &[ordinary; 3], first).unwrap_or(ROUNDS) - CALM;
+        (0..SEEDS).map(of_seed).sum()
+    };
+    let together = rounds(&[hung; 3]);
+    let alone = rounds(&[hung, unused, unused]);
+    assert!(3 * together < 2 * alone, "{together} rounds, against {alone}");
+}
+
+#[test]
+fn long_polls_beside_other_traffic_are_no_silence() {
+    let polls = |rate| Traffic { rate, is_hung: true, ..TCP };
+    for seed in 0..SEEDS {
+        for elsewhere in [0.02, 0.5] {
+            let ordinary = [TCP, polls(elsewhere), polls(elsewhere)];
+            let found = first_verdict(seed, &ordinary, &[TCP, polls(1.0), polls(1.0)]);
+            assert_eq!(found, None, "seed {seed}, {elsewhere}");
+        }
     }
 }
