@@ -20,7 +20,7 @@ use crate::{
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use shoal_agent::{Follower, FollowerConfig, uplink};
-use shoal_common::{Backoff, RepeatedErrors, spawn_blocking};
+use shoal_common::{Backoff, RepeatedErrors, repairs, spawn_blocking};
 use shoal_floating_addresses::{Contact, Holder};
 use shoal_identity::{CallBackBroker, CertificateDir, Dialer};
 use shoal_network::{ClusterSettings, NodePlane, OwnNetworks};
@@ -114,6 +114,7 @@ pub(crate) fn run(command: fn() -> clap::Command) -> Result<()> {
     // Before the log exists, since its warning is for managers.
     limits::allow_files();
     logging::start_in_supervisor(&arguments.exec_root);
+    repairs::leave_for_daemon(&arguments.exec_root);
     limits::forbid_core_dumps();
     // It fails only if there is a provider already.
     let _ = rustls::crypto::ring::default_provider().install_default();

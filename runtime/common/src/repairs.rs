@@ -1,8 +1,14 @@
 //! What this process has repaired on its host. `shoal status` and the metrics read it.
 //!
 //! Links, pins, files and helper processes are repaired in different crates, so the record belongs
-//! to the process, as the registry of metrics does.
+//! to the process, as the registry of metrics does. Processes that run while the daemon is down leave
+//! theirs in a file.
+mod handover;
+
+pub use handover::{adopt, leave_for_daemon};
+
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, VecDeque},
     time::{Duration, Instant},
@@ -18,7 +24,8 @@ const MAX_RECENT: usize = 32;
 static LEDGER: Mutex<Ledger> = Mutex::new(Ledger::new());
 
 /// The kind of a repaired object.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Repaired {
     /// A network interface.
     Link,
@@ -84,7 +91,10 @@ pub struct Repair {
 /// Logs and counts a repair.
 pub fn record(kind: Repaired, object: &str, cause: &str) {
     tracing::warn!(kind = kind.name(), object, cause, "{LOG_MESSAGE}");
-    LEDGER.lock().add(kind, object, cause, Instant::now());
+    let mut ledger = LEDGER.lock();
+    ledger.add(kind, object, cause, Instant::now());
+    // Under the lock, because two threads would overwrite each other's file.
+    handover::save(kind, object, cause);
 }
 
 /// The number of repairs of one kind since this process started.

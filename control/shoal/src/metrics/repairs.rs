@@ -5,7 +5,7 @@ use shoal_common::repairs::{self, Repaired};
 pub(super) fn of_repairs(families: &Families<'_>) -> anyhow::Result<()> {
     let total = families.counter(
         "shoal_node_repairs_total",
-        "Objects of Shoal that this daemon has restored, by kind: link, address, route, attachment, \
+        "Objects of Shoal that this node has restored, by kind: link, address, route, attachment, \
          pin, rule, file or process.",
         &["kind"],
     )?;

@@ -44,6 +44,7 @@ struct Keeper {
 /// Replaces the last daemon's supervisor. The caller has locked the data root.
 pub(crate) fn start(arguments: &DaemonArguments) -> Result<()> {
     super::end(&arguments.exec_root)?;
+    repairs::adopt(&arguments.exec_root);
     crate::logging::forget_saved_filter(&arguments.exec_root);
     let orders = Orders {
         command_line: env::args_os().chain(arguments.flags_of_file.iter().cloned()).collect(),

@@ -144,6 +144,7 @@ pub(crate) fn run() -> Result<()> {
     let is_needed =
         || orders.are_current() && Stamp::of_membership(&orders.data_root) == membership;
     logging::start_in_supervisor(&orders.exec_root);
+    repairs::leave_for_daemon(&orders.exec_root);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let mut pace = RepairPace::default();
