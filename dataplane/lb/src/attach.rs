@@ -342,10 +342,8 @@ pub(crate) fn is_attached(
     if held.target(&pin_name(LINK, name, ifname)) == Some(Target::Interface(ifindex)) {
         return Ok(true);
     }
-    if !held.has(&pin_name(FILTER, name, ifname)) {
-        return Ok(false);
-    }
-    filter::exists(name, ifindex)
+    let Some(record) = held.get(&pin_name(FILTER, name, ifname)) else { return Ok(false) };
+    filter::runs(name, ifindex, record)
         .map_err(|e| failed(name, format!("network interface {ifname}"))(Box::new(e)))
 }
 

@@ -16,7 +16,7 @@ use aya::programs::{
     tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcError, TcHandle, qdisc_add_clsact},
 };
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
-use std::{fs, io, mem, path::Path};
+use std::{fs, io, mem, os::fd::BorrowedFd, path::Path};
 
 /// A priority after all that the kernel assigns, which count down from 0xc000. So other programs on
 /// the interface, such as a firewall, see packets first.
@@ -47,7 +47,7 @@ pub(crate) fn put(
     }
     // A qdisc of type ingress accepts a filter for outgoing packets, and gives it the incoming ones.
     let ifindex = kernel::interface_index(ifname).map_err(|e| failed(Box::new(e)))?;
-    if !exists_at(name, ifindex, TcAttachType::Ingress).map_err(|e| failed(Box::new(e)))? {
+    if describe(name, ifindex, TcAttachType::Ingress).map_err(|e| failed(Box::new(e)))?.is_none() {
         return Ok(());
     }
     let cause = "its qdisc of type ingress sees no outgoing packets: replace it with clsact";
@@ -169,10 +169,33 @@ fn number(name: &str) -> u16 {
 
 /// Whether an interface has the filter of a program. aya cannot ask that without changing the filter.
 pub(crate) fn exists(name: &str, ifindex: u32) -> io::Result<bool> {
-    exists_at(name, ifindex, direction(name))
+    Ok(describe(name, ifindex, direction(name))?.is_some())
 }
 
-fn exists_at(name: &str, ifindex: u32, direction: TcAttachType) -> io::Result<bool> {
+/// Whether the filter of a program exists, and runs the one of its record.
+pub(crate) fn runs(name: &str, ifindex: u32, record: BorrowedFd<'_>) -> io::Result<bool> {
+    const TCA_OPTIONS: u16 = 2;
+    const TCA_BPF_ID: u16 = 11;
+    let Some(attributes) = describe(name, ifindex, direction(name))? else { return Ok(false) };
+    let id = attribute(&attributes, TCA_OPTIONS).and_then(|nested| attribute(nested, TCA_BPF_ID));
+    Ok(id == Some(&kernel::program_id(record)?.to_ne_bytes()))
+}
+
+/// The value of the netlink attribute of this type.
+fn attribute(mut all: &[u8], wanted: u16) -> Option<&[u8]> {
+    while let [a, b, c, d, ..] = *all {
+        let length = usize::from(u16::from_ne_bytes([a, b]));
+        let value = all.get(4..length)?;
+        if u16::from_ne_bytes([c, d]) & libc::NLA_TYPE_MASK as u16 == wanted {
+            return Some(value);
+        }
+        all = all.get(length.next_multiple_of(4)..)?;
+    }
+    None
+}
+
+/// The netlink attributes of a program's filter, if that exists.
+fn describe(name: &str, ifindex: u32, direction: TcAttachType) -> io::Result<Option<Vec<u8>>> {
     /// A netlink header and `struct tcmsg`.
     const LENGTH: u32 = 16 + 20;
     /// `TC_H_CLSACT` with `TC_H_MIN_INGRESS` or `TC_H_MIN_EGRESS`.
@@ -192,16 +215,15 @@ fn exists_at(name: &str, ifindex: u32, direction: TcAttachType) -> io::Result<bo
         None,
     )?;
     rustix::net::send(&socket, &request, SendFlags::empty())?;
-    // The start of the response tells enough.
-    let mut response = [0; 20];
-    rustix::net::recv(&socket, &mut response, RecvFlags::empty())?;
-    let [_, _, _, _, low, high, .., a, b, c, d] = response;
+    let mut response = [0; 1024];
+    let (received, _) = rustix::net::recv(&socket, &mut response, RecvFlags::empty())?;
+    let [_, _, _, _, low, high, _, _, _, _, _, _, _, _, _, _, a, b, c, d, ..] = response;
     if u16::from_ne_bytes([low, high]) == libc::RTM_NEWTFILTER {
-        return Ok(true);
+        return Ok(response.get(LENGTH as usize..received).map(<[u8]>::to_vec));
     }
     match -i32::from_ne_bytes([a, b, c, d]) {
         // The interface has no such filter, no qdisc that takes filters, or is gone.
-        libc::ENOENT | libc::EINVAL | libc::EOPNOTSUPP | libc::ENODEV => Ok(false),
+        libc::ENOENT | libc::EINVAL | libc::EOPNOTSUPP | libc::ENODEV => Ok(None),
         errno => Err(io::Error::from_raw_os_error(errno)),
     }
 }

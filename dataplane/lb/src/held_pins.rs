@@ -10,7 +10,7 @@ use std::{
     collections::BTreeMap,
     fs, io,
     os::{
-        fd::{AsFd as _, OwnedFd},
+        fd::{AsFd as _, BorrowedFd, OwnedFd},
         unix::fs::DirEntryExt as _,
     },
     path::Path,
@@ -87,8 +87,8 @@ impl HeldPins {
         kernel::target(self.0.get(name)?.object.as_fd()).ok()
     }
 
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+    pub(crate) fn get(&self, name: &str) -> Option<BorrowedFd<'_>> {
+        Some(self.0.get(name)?.object.as_fd())
     }
 }
 

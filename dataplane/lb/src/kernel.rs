@@ -118,8 +118,8 @@ pub(crate) fn pin(object: BorrowedFd<'_>, path: &Path) -> io::Result<()> {
     unsafe { bpf(OBJ_PIN, &attr) }.map(drop)
 }
 
-/// Reads the target of a link.
-pub(crate) fn target(link: BorrowedFd<'_>) -> io::Result<Target> {
+/// Reads the first `length` bytes of what the kernel says about a link or a program.
+fn info(object: BorrowedFd<'_>, length: usize) -> io::Result<LinkInfo> {
     #[repr(C)]
     struct Attr {
         fd: u32,
@@ -128,13 +128,24 @@ pub(crate) fn target(link: BorrowedFd<'_>) -> io::Result<Target> {
     }
     let mut info = LinkInfo::default();
     let attr = Attr {
-        fd: link.as_raw_fd() as u32,
-        length: size_of::<LinkInfo>() as u32,
+        fd: object.as_raw_fd() as u32,
+        length: length.min(size_of::<LinkInfo>()) as u32,
         info: (&raw mut info) as u64,
     };
     // SAFETY: `attr` has the layout of this command; the kernel writes at most `length` bytes of
     // integers to `info`.
     unsafe { bpf(OBJ_GET_INFO_BY_FD, &attr) }?;
+    Ok(info)
+}
+
+/// A program's description begins with its kind and its id, like a link's.
+pub(crate) fn program_id(program: BorrowedFd<'_>) -> io::Result<u32> {
+    Ok(info(program, size_of::<[u32; 2]>())?.id)
+}
+
+/// Reads the target of a link.
+pub(crate) fn target(link: BorrowedFd<'_>) -> io::Result<Target> {
+    let info = info(link, size_of::<LinkInfo>())?;
     Ok(match info.kind {
         LINK_CGROUP => {
             let [low, high] = info.first.map(u32::to_ne_bytes);

@@ -1,7 +1,7 @@
 //! What another program can do to pins and attachments, and what a survey then shows.
 use crate::bench::{Bench, bench_each, run, uplink};
 use shoal_lb::{Hook, Lb, LbTable, Post, Role, Survey, VipEntry};
-use std::{collections::BTreeSet, fs};
+use std::{collections::BTreeSet, fs, process::Command};
 
 fn survey(lb: &mut Lb) -> Survey {
     let lookups = shoal_links::Lookups::open().unwrap();
@@ -83,6 +83,13 @@ fn a_removed_qdisc_or_control_group_is_noticed() {
         assert_eq!(posts[&uplink("up0")], bench.hook == Hook::Tcx);
         lb.attach_post(&container("shv-1")).unwrap();
         lb.attach_post(&uplink("up0")).unwrap();
+
+        // A classic BPF program that passes everything, under the guard's priority and handle.
+        let mut replace = Command::new("tc");
+        replace.args("filter replace dev shv-1 egress prio 49153 handle 0x53680009".split(' '));
+        assert!(replace.args(["bpf", "bytecode", "1,6 0 0 0,"]).status().unwrap().success());
+        assert!(!survey(&mut lb).posts[&container("shv-1")]);
+        lb.attach_post(&container("shv-1")).unwrap();
 
         fs::remove_dir(&bench.config.cgroup).unwrap();
         assert_eq!(survey(&mut lb), Survey { lacks_socket_programs: true, ..intact() });
