@@ -3,6 +3,7 @@
 use crate::{
     HOST_VETH_PEER, Links, LinksError,
     links::{errno, netlink},
+    veth::gone_is_fine,
 };
 use futures_util::TryStreamExt;
 use ipnetwork::IpNetwork;
@@ -10,8 +11,10 @@ use netlink_packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_route::{
-    RouteNetlinkMessage,
-    route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType, RouteVia},
+    AddressFamily, RouteNetlinkMessage,
+    route::{
+        RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteType, RouteVia,
+    },
 };
 use shoal_common::boxed;
 use std::{
@@ -43,6 +46,8 @@ pub struct HostRoutes {
     pub sources: Vec<RouteSource>,
     /// The main table's routes by the links that the other fields leave out.
     pub of_own_links: Routes,
+    /// Indexes of the links of the main table's default routes, Shoal's included.
+    pub default_links: BTreeSet<u32>,
 }
 
 /// The source address that the host uses on a route.
@@ -96,19 +101,8 @@ impl Links {
     #[boxed]
     pub async fn host_routes(&self, except: &[&str]) -> Result<HostRoutes, LinksError> {
         let mut own = self.indexes_of(except).await?;
-        let mut all = Vec::new();
-        for v4 in [true, false] {
-            let filter = match v4 {
-                true => RouteMessageBuilder::<Ipv4Addr>::new().build(),
-                false => RouteMessageBuilder::<Ipv6Addr>::new().build(),
-            };
-            let routes: Vec<RouteMessage> =
-                match self.handle.route().get(filter).execute().try_collect().await {
-                    Err(e) if errno(&e) == Some(libc::EAFNOSUPPORT) => continue,
-                    other => other.map_err(netlink("list", "routes"))?,
-                };
-            all.extend(routes.iter().flat_map(|route| hops(route, v4)));
-        }
+        let mut all = Vec::from_iter(self.all_routes().await?.iter().flat_map(hops_of));
+        let default_links = all.iter().filter_map(Hop::default_link).collect();
         // A link may have been replaced during the listing.
         own.extend(self.indexes_of(except).await?);
         let of_own_links = all
@@ -116,7 +110,47 @@ impl Links {
             .filter(|hop| hop.table == libc::RT_TABLE_MAIN)
             .map(|hop| (hop.destination, hop.link))
             .collect();
-        Ok(HostRoutes { of_own_links, ..sort(all) })
+        Ok(HostRoutes { of_own_links, default_links, ..sort(all) })
+    }
+
+    /// Removes the main table's default routes by the links whose names `is_chosen` accepts.
+    ///
+    /// # Errors
+    /// When the kernel refuses.
+    pub async fn remove_default_routes(
+        &self,
+        is_chosen: fn(&str) -> bool,
+    ) -> Result<(), LinksError> {
+        for mut route in self.all_routes().await? {
+            let [hop] = hops_of(&route)[..] else { continue };
+            let Some(ifname) = hop.default_link().and_then(name_of) else { continue };
+            if is_chosen(&ifname) {
+                tracing::debug!(ifname, "removing a default route");
+                // The kernel reports flags, such as "linkdown", that it rejects in a request.
+                route.header.flags = RouteFlags::empty();
+                let removed = self.handle.route().del(route).execute().await;
+                gone_is_fine(removed).map_err(netlink("remove the default route by", ifname))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn all_routes(&self) -> Result<Vec<RouteMessage>, LinksError> {
+        let mut all = Vec::new();
+        let v4 = RouteMessageBuilder::<Ipv4Addr>::new().build();
+        let v6 = RouteMessageBuilder::<Ipv6Addr>::new().build();
+        for filter in [v4, v6] {
+            let family = filter.header.address_family;
+            let mut routes: Vec<RouteMessage> =
+                match self.handle.route().get(filter).execute().try_collect().await {
+                    Err(e) if errno(&e) == Some(libc::EAFNOSUPPORT) => continue,
+                    other => other.map_err(netlink("list", "routes"))?,
+                };
+            // A kernel without this family lists the routes of all others.
+            routes.retain(|route| route.header.address_family == family);
+            all.append(&mut routes);
+        }
+        Ok(all)
     }
 
     async fn indexes_of(&self, ifnames: &[&str]) -> Result<Vec<u32>, LinksError> {
@@ -196,6 +230,16 @@ pub fn is_routed(routes: &Routes, subnet: IpNetwork) -> bool {
     (2..=subnet.prefix()).any(encloses) || inside.any(|(_, link)| link.is_some())
 }
 
+fn hops_of(route: &RouteMessage) -> Vec<Hop> {
+    hops(route, route.header.address_family == AddressFamily::Inet)
+}
+
+/// `None` if the link is gone.
+fn name_of(ifindex: u32) -> Option<String> {
+    let socket = Socket::new(NETLINK_ROUTE).ok()?;
+    rustix::net::netdevice::index_to_name(&socket, ifindex).ok()
+}
+
 fn hops(route: &RouteMessage, v4: bool) -> Vec<Hop> {
     let any =
         if v4 { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
@@ -222,6 +266,11 @@ fn hops(route: &RouteMessage, v4: bool) -> Vec<Hop> {
 }
 
 impl Hop {
+    /// The link, if this is a default route of the main table.
+    fn default_link(&self) -> Option<u32> {
+        self.link.filter(|_| self.table == libc::RT_TABLE_MAIN && self.destination.1 == 0)
+    }
+
     fn take(&mut self, attribute: &RouteAttribute) {
         let ip = |address: &RouteAddress| match address {
             RouteAddress::Inet(v4) => Some(IpAddr::V4(*v4)),

@@ -530,7 +530,7 @@ pub(crate) fn any(address: IpAddr) -> IpAddr {
 }
 
 /// The kernel removes a route with its source address, so it may be gone already.
-fn gone_is_fine(removed: Result<(), rtnetlink::Error>) -> Result<(), rtnetlink::Error> {
+pub(crate) fn gone_is_fine(removed: Result<(), rtnetlink::Error>) -> Result<(), rtnetlink::Error> {
     match removed {
         Err(error) if matches!(errno(&error), Some(libc::ESRCH | libc::ENOENT)) => Ok(()),
         other => other,

@@ -29,7 +29,7 @@ mod rounds;
 
 pub(crate) use checks::CheckState;
 pub(crate) use commands::{Command, Depth, Outcome, Step, Update};
-pub(crate) use owned::{Flaw, Object};
+pub(crate) use owned::{Flaw, Object, is_own_link};
 pub(crate) use readings::{AttachedLinks, HostReading, Inventory, OwnSettings, Reading};
 
 use crate::{

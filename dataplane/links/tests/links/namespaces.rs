@@ -226,6 +226,32 @@ fn a_renamed_veth_is_removed_and_another_programs_link_with_its_index_is_not() {
 }
 
 #[test]
+fn only_the_default_routes_by_the_chosen_links_are_removed() {
+    let host = Host::new("defaults");
+    for command in [
+        "link add shv-1 type veth peer name eth0",
+        "link set shv-1 up",
+        "link set eth0 up",
+        "route add default dev eth0 metric 100",
+        "route add default dev shv-1",
+        "-6 route add default dev shv-1",
+        "route add default dev shv-1 table 7",
+        "route add 169.254.0.0/16 dev shv-1",
+    ] {
+        ip(&host.netns, command);
+    }
+    host.run(|| async {
+        let links = Links::new().unwrap();
+        assert_eq!(links.host_routes(&["shv-1"]).await.unwrap().default_links.len(), 2);
+        links.remove_default_routes(|ifname| ifname == "shv-1").await.unwrap();
+        let uplink = links.index("eth0").await.unwrap();
+        assert_eq!(links.host_routes(&[]).await.unwrap().default_links, [uplink].into());
+    });
+    let left = ip(&host.netns, "route show table all dev shv-1");
+    assert!(left.contains("default table 7") && left.contains("169.254.0.0/16"), "{left}");
+}
+
+#[test]
 fn a_container_changes_its_networks_and_keeps_the_address_it_has_in_both() {
     let host = Host::new("change");
     let container = NetNs::create(&host.path("c1")).unwrap();

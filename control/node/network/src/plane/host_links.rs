@@ -102,7 +102,7 @@ impl Plane {
         let is_inward = own_ifindex != uplink.ifindex || uplink.ifname == HOST_VETH_PEER;
         interfaces.extend(TASKS_AT_HOST.map(|address| interface(host_veth_ifindex, address, true)));
         let (first_port, ports) = local_ports();
-        let own = self.read_own_settings(&routes.of_own_links).await?;
+        let own = self.read_own_settings(&routes).await?;
         let mut free_gateways = self.core.read().gateways.clone();
         free_gateways.retain(|gateway| !is_routed(&routes.main, *gateway));
         let gateways = &free_gateways & &own.gateways;

@@ -6,7 +6,7 @@ use ipnetwork::IpNetwork;
 use rustix::io::Errno;
 use shoal_common::unless_missing;
 use shoal_links::{
-    HOST_VETH, HOST_VETH_ADDRESSES, HOST_VETH_PEER, LinksError, Lookups, Routes, RuleSet,
+    HOST_VETH, HOST_VETH_ADDRESSES, HOST_VETH_PEER, HostRoutes, LinksError, Lookups, RuleSet,
     TASKS_AT_HOST, firewall_rules, local_ports, sysctl,
 };
 use std::{
@@ -71,11 +71,10 @@ impl Plane {
         Ok(ids)
     }
 
-    /// `routes` has the routes by Shoal's own links.
-    pub(super) async fn read_own_settings(&self, routes: &Routes) -> Result<OwnSettings> {
+    pub(super) async fn read_own_settings(&self, all: &HostRoutes) -> Result<OwnSettings> {
         let lookups = Lookups::open()?;
         let host_end = self.links.index(HOST_VETH_PEER).await?;
-        let by_host_end = routes.iter().filter(|(_, link)| **link == Some(host_end));
+        let by_host_end = all.of_own_links.iter().filter(|(_, link)| **link == Some(host_end));
         let routes: BTreeSet<IpNetwork> = by_host_end
             .map(|((to, length), _)| IpNetwork::new(*to, *length))
             .collect::<Result<_, _>>()?;
@@ -88,8 +87,8 @@ impl Plane {
         }
         let mut overlay_addresses = BTreeSet::new();
         if let Some(overlay) = lookups.link(OVERLAY)? {
-            let all = self.links.addresses_on(overlay.ifindex).await?;
-            overlay_addresses.extend(all.iter().map(IpNetwork::ip));
+            let addresses = self.links.addresses_on(overlay.ifindex).await?;
+            overlay_addresses.extend(addresses.iter().map(IpNetwork::ip));
         }
         Ok(OwnSettings {
             gateways: self.links.addresses_on(host_end).await?,
@@ -97,6 +96,7 @@ impl Plane {
             has_next_hops,
             has_ipv6,
             overlay_addresses,
+            default_links: all.default_links.clone(),
             rules: present_rules()?,
         })
     }

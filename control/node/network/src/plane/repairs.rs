@@ -1,7 +1,7 @@
 //! Sets up, repairs and removes the objects that Shoal owns on the host.
 use super::{OVERLAY, Plane, children::usable, egress_firewall, firewall};
 use crate::{
-    state::{Flaw, Object, Outcome},
+    state::{Flaw, Object, Outcome, is_own_link},
     tables::LocalEndpoint,
 };
 use anyhow::{Context as _, Result, bail};
@@ -59,6 +59,7 @@ impl Plane {
             Object::HostVeth => drop(self.links.ensure_host_veth(HOST_VETH_MACS).await?),
             Object::NextHops => self.links.complete_host_veth(HOST_VETH_MACS).await?,
             Object::Gateway(gateway) => self.links.add_gateway(*gateway, HOST_VETH_MACS).await?,
+            Object::DefaultRoutes => self.links.remove_default_routes(is_own_link).await?,
             Object::Rules(set) => set_rules(*set, true)?,
             Object::SocketPrograms => block_in_place(|| self.with_lb(Lb::attach_socket_programs))?,
             Object::Programs { post, .. } => self.attach_programs(post)?,

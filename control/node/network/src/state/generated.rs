@@ -222,7 +222,8 @@ impl Node {
         let host = &mut self.host;
         let own = host.links.keys().filter(|ifname| ifname.starts_with("sh"));
         let ifname = own.choose(random).expect("there is an overlay device").clone();
-        match random.random_range(0..12) {
+        match random.random_range(0..13) {
+            12 => drop(host.own.default_links.insert(host.links[&ifname].ifindex)),
             11 => host.links.get_mut(&ifname).unwrap().mac = Some([2; 6]),
             10 => host.damage_link("lo", false),
             0 => host.damage_link(&ifname, false),
@@ -270,6 +271,7 @@ impl Node {
         assert_eq!(host.links[OVERLAY].mtu, mtu);
         let own = ["lo", OVERLAY, HOST_VETH, HOST_VETH_PEER];
         assert!(own.iter().all(|own| host.links[*own].is_up));
+        assert!(own.iter().all(|own| !host.own.default_links.contains(&host.links[*own].ifindex)));
         let macs = [HOST_VETH_PEER, HOST_VETH].map(|end| host.links[end].mac);
         assert_eq!(macs, shoal_lb::HOST_VETH_MACS.map(Some));
         let of_host = [
@@ -294,6 +296,7 @@ impl Node {
             let link = host.links[&endpoint.host_ifname];
             assert!(link.is_up && host.is_attached(Role::Container, &endpoint.host_ifname));
             assert_eq!(link.mtu, mtu);
+            assert!(!host.own.default_links.contains(&link.ifindex));
             assert_eq!(host.records.get(id), Some(&link.ifindex));
             let entry = host.maps.endpoints.iter().find(|entry| entry.task.as_ref() == Some(id));
             assert_eq!(

@@ -13,7 +13,7 @@ use ipnetwork::IpNetwork;
 use shoal_common::{repairs::Repaired, short_id};
 use shoal_lb::{HOST_VETH_MACS, Post, Role};
 use shoal_links::{
-    HOST_VETH, HOST_VETH_MTU, HOST_VETH_PEER, LinkState, RuleSet, is_global_unicast,
+    HOST_VETH, HOST_VETH_MTU, HOST_VETH_PEER, LinkState, RuleSet, VETH_PREFIX, is_global_unicast,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,6 +21,8 @@ use std::{
     net::IpAddr,
 };
 
+/// Shoal's interfaces, without those of containers.
+const OWN_LINKS: [&str; 5] = [OVERLAY, HOST_VETH, HOST_VETH_PEER, CONTROL_VETH, PLAIN_DEVICE];
 const LOOPBACK: &str = "lo";
 /// The interface that a host has while it is in a swarm of Docker's.
 const DOCKER_SWARM_BRIDGE: &str = "docker_gwbridge";
@@ -39,6 +41,9 @@ pub(crate) enum Object {
     NextHops,
     /// The host's address on one of its own networks, with the route to that network.
     Gateway(IpNetwork),
+    /// That no default route of the host leads into one of Shoal's interfaces. A DHCP client that
+    /// takes a veth for a network card adds one, and cuts the host and its containers off.
+    DefaultRoutes,
     Rules(RuleSet),
     /// The programs at the containers' control group.
     SocketPrograms,
@@ -85,6 +90,7 @@ pub(crate) enum Flaw {
     OtherMac,
     NoAddress,
     NoRoute,
+    Misled,
     Changed,
     /// It exists, and the node no longer needs it.
     Surplus,
@@ -99,6 +105,7 @@ impl Flaw {
             Flaw::OtherMac => "MAC address changed",
             Flaw::NoAddress => "address removed",
             Flaw::NoRoute => "route removed",
+            Flaw::Misled => "another one led into an interface of Shoal's",
             Flaw::Changed => "changed",
             Flaw::Surplus => "no longer needed",
         }
@@ -109,7 +116,7 @@ impl Object {
     pub(crate) fn kind(&self) -> Repaired {
         match self {
             Object::Pins => Repaired::Pin,
-            Object::NextHops => Repaired::Route,
+            Object::NextHops | Object::DefaultRoutes => Repaired::Route,
             Object::Gateway(_) => Repaired::Address,
             Object::Rules(_) => Repaired::Rule,
             Object::SocketPrograms | Object::Programs { .. } => Repaired::Attachment,
@@ -159,6 +166,7 @@ impl fmt::Display for Object {
             Object::HostVeth => write!(f, "the interface {HOST_VETH_PEER}"),
             Object::NextHops => write!(f, "the routes to containers on {HOST_VETH_PEER}"),
             Object::Gateway(gateway) => write!(f, "the address {gateway} on {HOST_VETH_PEER}"),
+            Object::DefaultRoutes => write!(f, "the host's default route"),
             Object::Rules(RuleSet::PublishedPorts) => write!(f, "the nftables rules for ports"),
             Object::Rules(RuleSet::Precedence) => write!(f, "the nftables rule beside Docker"),
             Object::Rules(RuleSet::Egress) => write!(f, "the nftables rules for egress"),
@@ -227,9 +235,8 @@ fn link_flaw(link: Option<&LinkState>, mtu: u32) -> Option<Flaw> {
 impl NodeState {
     /// The names of the links that an inventory must look up.
     pub(crate) fn link_names(&self, newer: Option<&HostReading>) -> BTreeSet<String> {
-        let own = [OVERLAY, LOOPBACK, HOST_VETH, HOST_VETH_PEER, CONTROL_VETH, PLAIN_DEVICE];
-        let mut names = BTreeSet::from(own.map(str::to_owned));
-        names.insert(DOCKER_SWARM_BRIDGE.to_owned());
+        let mut names = BTreeSet::from(OWN_LINKS.map(str::to_owned));
+        names.extend([LOOPBACK, DOCKER_SWARM_BRIDGE].map(str::to_owned));
         if let Some(host) = newer.or(self.agenda.host.as_ref()) {
             names.extend(host.links.uplinks.union(&host.links.others).cloned());
         }
@@ -270,6 +277,7 @@ impl NodeState {
             if host_veth.is_none() {
                 add_addresses(&mut list, host);
             }
+            add_default_routes(&mut list, &host.own);
             self.add_rules(&mut list, &host.own);
             add_host_programs(&mut list, host);
             self.add_overlay(&mut list, &host.own);
@@ -348,6 +356,18 @@ impl NodeState {
             }
         }
     }
+}
+
+/// Whether no route to the outside can lead by the interface with this name.
+pub(crate) fn is_own_link(ifname: &str) -> bool {
+    ifname.starts_with(VETH_PREFIX) || OWN_LINKS.contains(&ifname)
+}
+
+fn add_default_routes(list: &mut List<'_>, own: &OwnSettings) {
+    let mut links = list.inventory.links.iter();
+    let is_misled = links
+        .any(|(ifname, link)| is_own_link(ifname) && own.default_links.contains(&link.ifindex));
+    list.add(Object::DefaultRoutes, is_misled.then_some(Flaw::Misled));
 }
 
 fn add_addresses(list: &mut List<'_>, host: &HostReading) {

@@ -47,6 +47,8 @@ pub(crate) struct OwnSettings {
     /// Whether that end can have IPv6.
     pub(crate) has_ipv6: bool,
     pub(crate) overlay_addresses: BTreeSet<IpAddr>,
+    /// The indexes of the links by which the main table's default routes lead.
+    pub(crate) default_links: BTreeSet<u32>,
     /// The sets that have any rule, and whether each is complete.
     pub(crate) rules: BTreeMap<RuleSet, bool>,
 }

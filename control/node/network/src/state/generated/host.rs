@@ -194,6 +194,10 @@ impl Host {
                 self.own.gateways.insert(*gateway);
                 self.own.routes.insert(subnet_of(*gateway));
             }
+            Object::DefaultRoutes => {
+                let uplink = self.links[&self.uplink].ifindex;
+                self.own.default_links.retain(|ifindex| *ifindex == uplink);
+            }
             Object::Rules(set) => drop(self.own.rules.insert(*set, true)),
             Object::Programs { post, .. } => {
                 self.posts.insert(post.clone(), self.links.get(&post.ifname)?.ifindex);
