@@ -81,7 +81,7 @@ pub(super) const ALL: &[Fault] = &[
     Fault {
         name: "no-descriptors",
         what: "The daemon and `shoal net` can open no more files",
-        cause: Cause::Optional("descriptor|open files"),
+        cause: Cause::Required("open files"),
         no_way: &[NoWay::At(Kind::DnsOut, 2)],
         inject: no_descriptors,
         ..Fault::USUAL

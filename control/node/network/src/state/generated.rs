@@ -338,6 +338,19 @@ fn a_node_converges_after_any_damage_and_any_failed_command() {
 }
 
 #[test]
+fn a_node_that_cannot_read_its_host_for_long_says_so() {
+    let is_reading = |command: &Command| matches!(command, Command::Read(_));
+    let mut node = Node::running();
+    node.state.handle_notice(Depth::Host);
+    node.run_beside(SECOND, is_reading);
+    assert_eq!(node.state.unrepaired().count(), 0);
+    node.run_beside(SECOND * 10, is_reading);
+    assert_eq!(node.state.unrepaired().next().unwrap().error, "they cannot be read: refused");
+    node.run_for(SECOND * 5);
+    assert_eq!(node.state.unrepaired().count(), 0);
+}
+
+#[test]
 fn a_nodes_own_changes_and_failures_never_count_as_repairs() {
     for seed in 0..SEEDS {
         assert_eq!(history(seed, false).host.repairs, []);

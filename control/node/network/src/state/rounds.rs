@@ -33,6 +33,8 @@ const INVENTORY_EVERY: u64 = 5;
 const HOST_EVERY: u32 = 12;
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 const MAX_RETRY: Duration = Duration::from_secs(1);
+/// Readings that fail for this long are reported, as when the process can open no more files.
+const MIN_BLINDNESS: Duration = Duration::from_secs(4);
 /// A node with enough CPU time applies a change of a large service faster than this.
 const PROMPT_UPDATE: Duration = Duration::from_millis(50);
 /// Stopping tasks wait for every node's table, so the pause stays far below their time limit.
@@ -55,6 +57,8 @@ pub(super) struct Agenda {
     paused_until: Option<Instant>,
     /// No repair is tried again before this time, after a reading has failed.
     unreadable_until: Option<Instant>,
+    /// Set while every reading fails.
+    blindness: Option<Blindness>,
     ticks: u64,
     /// Inventories since the host was read for lack of notices.
     quiet_inventories: u32,
@@ -79,6 +83,12 @@ struct Round {
     is_awaited: bool,
 }
 
+struct Blindness {
+    since: Instant,
+    /// The last error, once readings have failed for [`MIN_BLINDNESS`].
+    lasting_error: Option<String>,
+}
+
 #[derive(PartialEq, Eq)]
 struct XdpPlace {
     uplink: Uplink,
@@ -97,6 +107,7 @@ impl Default for Agenda {
             backoff: Backoff::new(FIRST_RETRY, MAX_RETRY),
             paused_until: None,
             unreadable_until: None,
+            blindness: None,
             ticks: 0,
             quiet_inventories: 0,
             host: None,
@@ -243,6 +254,9 @@ impl NodeState {
             }
             (Command::Read(_), Outcome::Failed(error)) => {
                 self.agenda.unreadable_until = Some(now + MAX_RETRY);
+                let since = self.agenda.blindness.as_ref().map_or(now, |earlier| earlier.since);
+                let lasting_error = (now >= since + MIN_BLINDNESS).then(|| error.clone());
+                self.agenda.blindness = Some(Blindness { since, lasting_error });
                 self.agenda.expect_changes();
                 if self.agenda.round.is_awaited {
                     self.fail(error, now);
@@ -274,6 +288,7 @@ impl NodeState {
     }
 
     fn handle_reading(&mut self, Reading { host, inventory }: Reading, now: Instant) {
+        self.agenda.blindness = None;
         let is_of_host = host.is_some();
         if is_of_host {
             self.agenda.host = host;
@@ -467,11 +482,15 @@ impl NodeState {
             UnrepairedObject { object: one.object.to_string(), error: one.error.to_owned() }
         });
         let net = self.net_failure.iter().filter(|failure| failure.times >= MAX_FAILURES);
-        net.map(|failure| UnrepairedObject {
+        let net = net.map(|failure| UnrepairedObject {
             object: crate::supervisor::NAME.to_owned(),
             error: failure.error.clone(),
-        })
-        .chain(objects)
+        });
+        let unreadable = self.agenda.blindness.iter().filter_map(|blindness| {
+            let error = format!("they cannot be read: {}", blindness.lasting_error.as_ref()?);
+            Some(UnrepairedObject { object: "its interfaces and routes".to_owned(), error })
+        });
+        net.chain(unreadable).chain(objects)
     }
 
     /// Why a container's interface is beyond repair, if it is.
