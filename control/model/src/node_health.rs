@@ -122,7 +122,7 @@ impl NodeHealth {
         self.paths = overlay.faulty_paths(now);
         if overlay.overloaded {
             let since = self.overload.map_or(now, |overload| overload.since);
-            let has_faulty_paths = self.paths.iter().any(|path| !path.uses_tls);
+            let has_faulty_paths = self.paths.iter().any(|path| !path.has_detour);
             self.overload = Some(Overload { since, has_faulty_paths });
             self.paths.clear();
         } else {
@@ -192,9 +192,12 @@ pub struct FaultyPath {
     pub endpoint: Option<SocketAddr>,
     /// What is wrong.
     pub fault: PathFault,
-    /// Whether only UDP is blocked, and the packets arrive over TLS.
+    /// Whether the packets still arrive, over TLS or through a relay. A leader of 0.6.0 knows only TLS.
+    #[serde(default, rename = "uses_tls", skip_serializing_if = "std::ops::Not::not")]
+    pub has_detour: bool,
+    /// Whether that detour is UDP through another node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub uses_tls: bool,
+    pub is_relayed: bool,
     /// Since when.
     pub since: Timestamp,
 }
@@ -258,24 +261,32 @@ impl Overlay {
     /// Paths with a problem. One that is not used has none, because nothing is known of it.
     pub fn faulty_paths(&self, now: Timestamp) -> Vec<FaultyPath> {
         let faulty = self.peers.iter().filter_map(|peer| {
+            let measured = peer.fault(self.mtu);
+            let is_relayed = measured.is_none() && peer.is_relayed_around_firewall();
             Some(FaultyPath {
                 node: peer.node.clone(),
                 public_key: peer.public_key.clone(),
                 endpoint: peer.endpoint,
-                fault: peer.fault(self.mtu)?,
-                uses_tls: peer.works_over_tls(),
+                fault: measured.or(is_relayed.then_some(PathFault::Blocked))?,
+                has_detour: is_relayed || peer.works_over_tls(),
+                is_relayed,
                 since: now,
             })
         });
         // Paths that work must not displace broken ones.
         let mut faulty: Vec<FaultyPath> = faulty.collect();
-        faulty.sort_by_key(|path| path.uses_tls);
+        faulty.sort_by_key(|path| path.has_detour);
         faulty.truncate(NodeHealth::MAX_ENTRIES);
         faulty
     }
 }
 
 impl OverlayPeer {
+    /// A relay is no problem where NAT or the address families leave no other way.
+    fn is_relayed_around_firewall(&self) -> bool {
+        self.path == "relayed" && self.obstacle == "no-response"
+    }
+
     fn works_over_tls(&self) -> bool {
         self.path == "tls" && !self.unresponsive && self.loss != Some(1.0)
     }
@@ -326,6 +337,23 @@ mod tests {
             let found = overlay.faulty_paths(Timestamp(7));
             assert_eq!(found.first().map(|path| path.fault), fault, "{overlay:?}");
         }
+    }
+
+    #[test]
+    fn a_relay_is_reported_only_if_a_direct_path_should_work() {
+        let paths = |obstacle: &str, loss| {
+            let path = "relayed".to_owned();
+            let obstacle = obstacle.to_owned();
+            let peer = OverlayPeer { path, obstacle, loss, mtu: Some(1_420), ..Default::default() };
+            let overlay = Overlay { mtu: 1_420, peers: vec![peer], ..Overlay::default() };
+            overlay.faulty_paths(Timestamp(7))
+        };
+        assert_eq!(paths("peer-port-changes", None), []);
+        assert_eq!(paths("no-route", None), []);
+        let relayed = paths("no-response", None).remove(0);
+        assert!(relayed.is_relayed && relayed.has_detour);
+        let lossy = paths("no-response", Some(0.5)).remove(0);
+        assert!(lossy.fault == PathFault::Loss(50) && !lossy.has_detour);
     }
 
     #[test]

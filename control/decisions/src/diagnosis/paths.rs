@@ -25,6 +25,7 @@ struct Report<'a> {
 pub(super) fn findings(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Finding> {
     let mut by_fault: BTreeMap<Fault, Paths<'_>> = BTreeMap::new();
     let mut over_tls = Paths::new();
+    let mut relayed = Paths::new();
     for (node, health) in ready {
         for path in &health.paths {
             // A node that is down is reported as such.
@@ -39,7 +40,9 @@ pub(super) fn findings(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Fin
                 continue;
             }
             let (a, b) = (node.id.as_str(), other.id.as_str());
-            let paths = if path.uses_tls {
+            let paths = if path.is_relayed {
+                &mut relayed
+            } else if path.has_detour {
                 &mut over_tls
             } else {
                 by_fault.entry(fault_of(path.fault)).or_default()
@@ -50,14 +53,16 @@ pub(super) fn findings(state: &State, ready: &[(&Node, &NodeHealth)]) -> Vec<Fin
         }
     }
     let found = by_fault.into_iter().flat_map(|(fault, paths)| blame(state, fault, paths));
-    found.chain(blame(state, Fault::PortBlocked, over_tls)).collect()
+    let detours = [over_tls, relayed].map(|paths| blame(state, Fault::PortBlocked, paths));
+    found.chain(detours.into_iter().flatten()).collect()
 }
 
 /// The findings of the node `name`, which knows only its own paths.
 pub(super) fn of_own_node(name: &str, paths: &[FaultyPath]) -> Vec<Finding> {
     let mut by_kind: BTreeMap<_, Vec<&FaultyPath>> = BTreeMap::new();
     for path in paths {
-        by_kind.entry((fault_of(path.fault), path.uses_tls)).or_default().push(path);
+        let kind = (fault_of(path.fault), path.has_detour, path.is_relayed);
+        by_kind.entry(kind).or_default().push(path);
     }
     let report = |path: &FaultyPath, object: String, between: &str| {
         let (what, remedy) = describe(path, between, name);
@@ -80,9 +85,9 @@ pub(super) fn of_own_node(name: &str, paths: &[FaultyPath]) -> Vec<Finding> {
     found
 }
 
-/// A path over TLS works, and the operator may be unable to change the firewall.
+/// A path with a detour works, and the operator may be unable to change the firewall.
 fn severity_of(path: &FaultyPath) -> Severity {
-    if path.uses_tls { Severity::Notice } else { Severity::Warning }
+    if path.has_detour { Severity::Notice } else { Severity::Warning }
 }
 
 fn fault_of(fault: PathFault) -> Fault {
@@ -151,7 +156,9 @@ fn describe(path: &FaultyPath, between: &str, node: &str) -> (String, String) {
             let port = path.endpoint.map_or("the overlay's port".to_owned(), |endpoint| {
                 format!("port {}/udp", endpoint.port())
             });
-            let effect = if path.uses_tls {
+            let effect = if path.is_relayed {
+                "pass through a relay, which is slower, because direct ones get no response"
+            } else if path.has_detour {
                 "use TLS, which is slower, because UDP is blocked"
             } else {
                 "get no response"

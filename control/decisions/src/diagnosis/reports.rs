@@ -169,7 +169,7 @@ pub(super) fn is_to_blame(state: &State, reports: &HealthReports, task: &Task, b
         from.status.state == NodeState::Ready
             && reports.get(&from.id).is_none_or(|health| !health.explains_failures())
             && !faulty.any(|path| {
-                !path.uses_tls && Some(&path.public_key) == to.overlay.public_key.as_ref()
+                !path.has_detour && Some(&path.public_key) == to.overlay.public_key.as_ref()
             })
     };
     reaches(by, own) && reaches(own, by)

@@ -43,7 +43,8 @@ impl Scene {
     /// A node reports that the paths to others are faulty.
     fn path(&mut self, node: &str, others: &[&str], fault: PathFault) {
         let path = |other: &&str| FaultyPath {
-            uses_tls: false,
+            has_detour: false,
+            is_relayed: false,
             node: format!("host-{other}"),
             public_key: format!("key-{other}"),
             endpoint: "192.0.2.1:51820".parse().ok(),

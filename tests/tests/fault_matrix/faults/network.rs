@@ -34,7 +34,7 @@ pub(super) const ALL: &[Fault] = &[
     Fault {
         name: "partition",
         what: "Nodes 2 and 3 cannot reach each other",
-        cause: Cause::Optional("port-blocked|relay"),
+        cause: Cause::Required("port-blocked.*relay"),
         inject: |trial| {
             dropping(trial, &["iifname node2 oifname node3", "iifname node3 oifname node2"])
         },

@@ -22,7 +22,8 @@ fn a_disk_is_nearly_full_by_bytes_or_by_inodes() {
 fn a_problem_of_a_path_is_reported_when_it_lasts_and_keeps_its_time() {
     let reading = |fault, since| NodeHealth {
         paths: vec![FaultyPath {
-            uses_tls: false,
+            has_detour: false,
+            is_relayed: false,
             node: "beta".to_owned(),
             public_key: "key".to_owned(),
             endpoint: None,

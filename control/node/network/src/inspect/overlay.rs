@@ -92,7 +92,10 @@ pub fn overlay(
 pub(crate) fn suspect_paths(status: &NetStatus) -> Overlay {
     let is_suspect = |peer: &&PeerReport| {
         let is_flawed = peer.loss.is_some_and(|loss| loss > 0.0 || peer.mtu != Some(status.mtu));
-        is_flawed || peer.unresponsive || peer.unanswered || peer.path == "tls"
+        is_flawed
+            || peer.unresponsive
+            || peer.unanswered
+            || ["tls", "relayed"].contains(&peer.path.as_str())
     };
     let part = NetStatus {
         mtu: status.mtu,
