@@ -15,6 +15,9 @@ use std::{
 /// Short probes sent at each of the first ticks, and the number of these ticks.
 const PROBES_PER_TICK: u16 = 10;
 const PROBE_TICKS: u16 = 3;
+/// Each short probe of a tick is this much longer than the last. Datagrams of one length leave as one
+/// batch, which a queue or a virtual switch drops as a whole.
+const LENGTH_STEP: usize = 16;
 /// Ticks after which unanswered short probes are lost. A tick is 250 ms.
 const TIMEOUT_TICKS: u16 = PROBE_TICKS + 4;
 /// Ticks at which the same sizes are tried, and how many below the device's MTU at once.
@@ -267,7 +270,8 @@ impl PathProber {
         if measurement.needs_short_probes() {
             let count = measurement.depth.probes_per_tick();
             let first = measurement.sent.len() as u16 * count;
-            let short = |at| ProbeRequest { number: number(at), length: MIN_LENGTH };
+            let length = |at: u16| MIN_LENGTH + usize::from(at - first) * LENGTH_STEP;
+            let short = |at| ProbeRequest { number: number(at), length: length(at) };
             requests.extend((first..first + count).map(short));
             measurement.sent.push(now);
         }

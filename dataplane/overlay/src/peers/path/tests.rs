@@ -14,7 +14,7 @@ fn measure(path: &mut PathProber, path_mtu: usize, one_lost_in: u32) -> u32 {
             return ticks;
         }
         for ProbeRequest { number, length } in requests {
-            let is_lost = length == MIN_LENGTH && number % one_lost_in == 0;
+            let is_lost = length < MIN_MTU.into() && number % one_lost_in == 0;
             if length <= path_mtu && !is_lost {
                 path.handle_reply(number, None, now + ROUND_TRIP);
                 path.handle_reply(number, None, now + ROUND_TRIP);
@@ -90,7 +90,7 @@ fn long_probes_that_are_late_or_lost_for_some_seconds_do_not_lower_the_path_mtu(
                 break;
             }
             for ProbeRequest { number, length } in requests {
-                if length == MIN_LENGTH || tick >= bad_ticks {
+                if length < MIN_MTU.into() || tick >= bad_ticks {
                     path.handle_reply(number, None, now);
                 } else if !are_lost {
                     late.push(number);
@@ -193,4 +193,14 @@ fn replies_after_the_timeout_count_and_cause_neither_a_search_nor_a_repeat() {
     assert_eq!(path.report().loss, Some(0.0));
     assert_eq!(path.report().mtu, Some(1_420));
     assert_eq!(path.tick(true, start + 2 * INTERVAL_NO_REPLY).0, []);
+}
+
+#[test]
+fn the_probes_of_one_tick_do_not_fit_into_one_batch() {
+    let now = Instant::now();
+    let mut prober = PathProber::new(1_420);
+    prober.start_with(Depth::Full, now);
+    let (probes, _) = prober.advance(true, now);
+    assert!(probes.len() >= PROBES_PER_TICK.into());
+    assert!(probes.is_sorted_by(|earlier, later| earlier.length < later.length));
 }
