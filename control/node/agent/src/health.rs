@@ -8,6 +8,7 @@ mod forecast;
 mod frozen;
 mod ports;
 mod repairs;
+mod suspects;
 
 pub use repairs::recent_repairs;
 
@@ -36,6 +37,7 @@ use std::{
     },
     time::{Duration, SystemTime},
 };
+use suspects::{blamed_tasks, measure_repeatedly};
 use tokio::{
     sync::{Notify, watch},
     task::block_in_place,
@@ -119,6 +121,13 @@ impl HealthMonitor {
         let interval = shoal_common::timer("SHOAL_HEALTH_INTERVAL", READ_INTERVAL);
         loop {
             let mut reading = block_in_place(|| self.read());
+            let blames_more = !blamed_tasks(&reading).is_subset(&blamed_tasks(&before));
+            if (blames_more || suspected.is_none_or(|last| last.elapsed() >= MEASURE_INTERVAL))
+                && self.measure_paths_to_avoided(&mut reading, &mut before).await
+            {
+                suspected = Some(Instant::now());
+                measured = suspected;
+            }
             keep_times(&mut reading, &before);
             let report = confirmed(&reading, &before);
             let measure =
@@ -133,10 +142,6 @@ impl HealthMonitor {
             if measure {
                 measured = Some(Instant::now());
                 self.measure_paths(&mut before).await;
-            } else if suspected.is_none_or(|last| last.elapsed() >= MEASURE_INTERVAL)
-                && self.measure_paths_to_avoided(&mut before).await
-            {
-                suspected = Some(Instant::now());
             }
             let next = Instant::now() + interval;
             while before != NodeHealth::default() && Instant::now() + RECHECK_INTERVAL < next {
@@ -169,21 +174,29 @@ impl HealthMonitor {
         }
     }
 
-    /// A lossy path looks like a bad task, and the overlay measures loss only every ten minutes. Adds
-    /// the new problems to the reading, for the next one to confirm. Returns whether it has measured.
-    async fn measure_paths_to_avoided(&self, reading: &mut NodeHealth) -> bool {
-        let ejected = reading.ejected.iter().map(|one| one.task.as_str());
-        let tasks = ejected.chain(reading.traffic.avoided.iter().map(|one| one.task.as_str()));
-        let keys = self.sources.plane.responsive_peers_of(&tasks.collect());
-        if keys.is_empty() {
+    /// A lossy path looks like a bad task, and the overlay measures loss only every ten minutes. So the
+    /// paths are measured before a task is blamed. Returns whether there was anything to measure.
+    async fn measure_paths_to_avoided(
+        &self,
+        reading: &mut NodeHealth,
+        before: &mut NodeHealth,
+    ) -> bool {
+        let plane = &self.sources.plane;
+        let mut keys = plane.responsive_peers_of(&blamed_tasks(reading));
+        keys.retain(|key| before.paths.iter().all(|known| known.public_key != *key));
+        if keys.is_empty() || reading.overload.is_some() {
             return false;
         }
         tracing::debug!(paths = keys.len(), "measuring the paths to the nodes of avoided tasks");
-        match self.sources.plane.measure_paths(keys).await {
-            Ok(overlay) => {
-                let mut found = overlay.faulty_paths(now());
-                found.retain(|path| !reading.paths.iter().any(|known| is_same(known, path)));
-                reading.paths.extend(found);
+        let measure = |keys| async move {
+            let overlay = plane.measure_paths(keys).await?;
+            anyhow::Ok(if overlay.overloaded { Vec::new() } else { overlay.faulty_paths(now()) })
+        };
+        match measure_repeatedly(keys, measure).await {
+            Ok(found) => {
+                reading.paths.retain(|path| !found.iter().any(|other| is_same(other, path)));
+                reading.paths.extend(found.iter().cloned());
+                before.paths.extend(found);
             }
             Err(error) => tracing::debug!(%error, "cannot measure the paths to the other nodes"),
         }

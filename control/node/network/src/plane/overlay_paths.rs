@@ -74,6 +74,8 @@ impl Plane {
     #[boxed]
     pub async fn measure_paths(&self, public_keys: BTreeSet<String>) -> Result<Overlay> {
         let status = self.net.connect().await?.probe_paths_to(public_keys).await?;
+        // Otherwise the last status would contradict the result for up to a second.
+        self.check_net().await;
         Ok(inspect::suspect_paths(&status))
     }
 }
