@@ -465,6 +465,7 @@ fn a_killed_overlay_process_or_a_deleted_device_is_back_within_seconds_with_name
     cluster.expect_drops(LbDrop::Helper);
     cluster.expect_error("the overlay device was deleted");
     cluster.expect_error("no shoal net process");
+    cluster.expect_error("no link named shoal0");
     cluster.expect_error("cannot update the data plane");
     let mut scene = Scene::on(&cluster);
     scene.network("net-app", &[]);
@@ -497,6 +498,17 @@ fn a_killed_overlay_process_or_a_deleted_device_is_back_within_seconds_with_name
     assert_ne!(node.net_pid().unwrap(), killed);
     node.run(&["ip", "link", "del", "shoal0"]).unwrap().ok().unwrap();
     wait_for("a new device", patiently(), || cluster.exec(&probe, &script)?.ok()).unwrap();
+
+    let replacements = || node.logs().matches(r#"object="shoal net""#).count();
+    let before = replacements();
+    // Before Linux 6.2 a link must be down for this, and the node may set it up in between.
+    let rename = ["sh", "-c", "ip link set shoal0 down && ip link set shoal0 name renamed"];
+    wait_for("another name", patiently(), || node.run(&rename)?.ok()).unwrap();
+    wait_for("a device with the right name", patiently(), || {
+        ensure!(replacements() > before, "no repair is recorded");
+        cluster.exec(&probe, &script)?.ok()
+    })
+    .unwrap();
 }
 
 #[test]

@@ -77,6 +77,8 @@ pub(crate) struct NetSupervisor {
     restoring: Mutex<RepairPace>,
     /// The last process whose loss was recorded. Pings and requests both notice a loss.
     last_lost: parking_lot::Mutex<Option<u32>>,
+    /// The process whose connection was closed after an error. It may have exited by the next request.
+    disconnected: parking_lot::Mutex<Option<u32>>,
 }
 
 impl NetSupervisor {
@@ -87,6 +89,7 @@ impl NetSupervisor {
             timeouts: HangDetector::new(MAX_TIMEOUTS).into(),
             restoring: Mutex::default(),
             last_lost: parking_lot::Mutex::default(),
+            disconnected: parking_lot::Mutex::default(),
         }
     }
 
@@ -121,7 +124,7 @@ impl NetSupervisor {
         request: impl Fn(&mut NetClient) -> BoxFuture<'_, Result<T, NetClientError>>,
     ) -> Result<T, NetClientError> {
         let mut client = self.client.lock().await;
-        let mut lost = None;
+        let mut lost = self.disconnected.lock().take();
         for attempt in 0..2 {
             let connection = self.connected_client(&mut client, lost).await?;
             let answer = request(connection).await;
@@ -133,6 +136,7 @@ impl NetSupervisor {
                     *client = None;
                 }
                 Err(e) => {
+                    *self.disconnected.lock() = Some(connection.process().pid());
                     *client = None;
                     return Err(e);
                 }
@@ -282,6 +286,7 @@ impl NetSupervisor {
     /// Stops the process because the node leaves its cluster.
     pub(crate) async fn stop(&self) {
         let mut client = self.client.lock().await;
+        *self.disconnected.lock() = None;
         if client.is_none() {
             *client = NetClient::find(&self.command.socket).await;
         }
