@@ -29,6 +29,8 @@ const LATE_DROPS: Duration = Duration::from_secs(15);
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     expected: Expected,
+    /// Whether any error, drop and repair is expected.
+    expects_damage: bool,
     /// What each node had recorded when the test began, by its name. A new cluster has no entries.
     before: BTreeMap<String, Record>,
     /// Notable lines of logs that a boot has deleted, by the node's name.
@@ -51,6 +53,11 @@ impl Cluster {
     /// Declares that this test may cause repairs of this kind.
     pub fn expect_repair(&self, kind: Repaired) {
         self.checks().lock().expected.repairs.push(kind);
+    }
+
+    /// Declares that this cluster is broken on purpose, and that the test judges the effects itself.
+    pub fn expect_damage(&self) {
+        self.checks().lock().expects_damage = true;
     }
 
     /// Begins a test on a shared cluster. Earlier events and declarations no longer count.
@@ -96,7 +103,7 @@ impl Cluster {
 
     /// Finds nothing in the demo, in a benchmark, or in a test that has already failed.
     pub(crate) fn violations(&self) -> Vec<String> {
-        if !program::is_test() || thread::panicking() {
+        if !program::is_test() || thread::panicking() || self.checks().lock().expects_damage {
             return Vec::new();
         }
         // The ingress proxy may still close its connections to a task that has lost its route.

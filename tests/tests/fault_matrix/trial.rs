@@ -126,6 +126,9 @@ impl<'a> Trial<'a> {
 pub(crate) fn run(fault: &'static Fault, patience: Patience) -> Row {
     let evidence = env::temp_dir().join(format!("fault-matrix-{}-{}", process::id(), fault.name));
     let measurement = Lab::create(fault.shape).and_then(|lab| {
+        if !fault.is_control() {
+            lab.cluster.expect_damage();
+        }
         let measurement = measure(&lab, fault, patience);
         let kept = keep_evidence(&lab, &evidence);
         let leftovers = lab.cluster.remove();
