@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{control::leader, report::Aim};
 use anyhow::{Context as _, ensure};
+use shoal_common::repairs::{LOG_MESSAGE, Repaired};
 use shoal_tests::{Node, in_network_of, kill_all};
 use std::{
     collections::BTreeSet,
@@ -63,6 +64,7 @@ pub(super) fn cut_switch(step: &mut Step<'_>) -> anyhow::Result<()> {
 pub(super) fn starve(step: &mut Step<'_>, idle: &Idle) -> anyhow::Result<()> {
     step.outage = Outage::Cluster;
     let tasks = running_tasks(step.fleet)?;
+    let replaced_before = replaced_helpers(step.fleet);
     let mut lifted = Instant::now();
     requests::during(step, |step| {
         let fleet = &*step.fleet;
@@ -84,7 +86,17 @@ pub(super) fn starve(step: &mut Step<'_>, idle: &Idle) -> anyhow::Result<()> {
     let seconds = lifted.elapsed().as_secs_f64();
     step.row("until idle and ready", "s", seconds.into(), Aim::AtMost(RECOVERY_AIM_SECONDS));
     wait_until_serving(step.fleet)?;
+    let replaced = replaced_helpers(step.fleet) - replaced_before;
+    step.row("helpers replaced", "processes", (replaced as f64).into(), Aim::AtMost(0.0));
     note_replaced(step, &tasks)
+}
+
+/// How many helper processes all daemons have replaced so far.
+fn replaced_helpers(fleet: &Fleet) -> usize {
+    let kind = format!("kind={:?}", Repaired::Process.name());
+    let is_replacement = |line: &&str| line.contains(LOG_MESSAGE) && line.contains(&kind);
+    let nodes = fleet.cluster.nodes().iter();
+    nodes.map(|node| node.logs().lines().filter(is_replacement).count()).sum()
 }
 
 fn cpu_percent(fleet: &Fleet, wait: impl FnOnce()) -> anyhow::Result<f64> {
