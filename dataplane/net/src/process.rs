@@ -19,6 +19,7 @@ use crate::{
     wireguard::{self, Socket},
 };
 use files::RuntimeFiles;
+use rustix::{io::Errno, net::netdevice::name_to_index};
 use shoal_common::{spawn, tick};
 use shoal_dns::{DomainResolver, Forwarder, NameServerState};
 use shoal_links::{Links, LinksError};
@@ -28,7 +29,7 @@ use std::{
     fs, io,
     net::SocketAddr,
     os::{
-        fd::AsFd as _,
+        fd::{AsFd as _, BorrowedFd},
         unix::{fs::PermissionsExt, net::UnixListener as Listener},
     },
     path::{Path, PathBuf},
@@ -273,7 +274,7 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
                 if !process.engine.is_running() {
                     return Err(NetError::EngineEnded(process.device.clone()));
                 }
-                process.check_device_name().await?;
+                process.check_device_name(listener.as_fd())?;
                 // While a table is being applied, it is saved afterwards.
                 if let Ok(mut state) = process.state.try_lock() {
                     process.follow_host(&mut state);
@@ -340,11 +341,12 @@ fn listen(socket: &Path) -> io::Result<Listener> {
 impl Process {
     /// Fails if another program has renamed the TUN device. That device ends with this process, and
     /// the next process creates one with the right name. The kernel's WireGuard would keep its port.
-    async fn check_device_name(&self) -> Result<(), NetError> {
+    /// Any socket can ask for that, at a fraction of the cost of netlink.
+    fn check_device_name(&self, socket: BorrowedFd<'_>) -> Result<(), NetError> {
         if let AnyEngine::Userspace(_) = self.engine
-            && let Err(error @ LinksError::NoLink(_)) = self.links.index(&self.device).await
+            && name_to_index(socket, &self.device) == Err(Errno::NODEV)
         {
-            return Err(error.into());
+            return Err(LinksError::NoLink(self.device.clone()).into());
         }
         Ok(())
     }
