@@ -564,6 +564,13 @@ impl Lb {
         }
     }
 
+    /// A number that changes with each balanced connection or flow. It needs no system call.
+    pub fn connections_to_all(&self) -> u64 {
+        let counted = self.current.iter().flat_map(|current| current.stats.tasks());
+        let totals = counted.map(|(index, _)| self.maps.stats.read(*index).connections);
+        totals.fold(0, u64::wrapping_add)
+    }
+
     /// The number of connections that this node has sent to a task, or `None` if it has no counter.
     pub fn connections_to(&self, task: &str) -> Option<u64> {
         let index = self.current.as_ref()?.stats.index(crate::id(task))?;

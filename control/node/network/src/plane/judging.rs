@@ -16,8 +16,24 @@ use tokio::{
 
 /// The time between two rounds without traffic.
 const IDLE_ROUND: Duration = Duration::from_secs(1);
+/// Reading the responses scans a large hash table, which would add a fifth to an idle node's CPU time. So
+/// without a sign of traffic a round waits this long. Only kept connections give no such sign.
+const QUIET_ROUND: Duration = Duration::from_secs(10);
 /// With very many tasks, judging them uses at most this fraction (1/n) of one CPU's time.
 const CPU_SHARE: u32 = 50;
+
+/// A round that has found no traffic and no trouble.
+#[derive(Clone, Copy)]
+struct QuietRound {
+    at: Instant,
+    connections: u64,
+}
+
+impl QuietRound {
+    fn holds(self, connections: u64, now: Instant) -> bool {
+        self.connections == connections && now < self.at + QUIET_ROUND
+    }
+}
 
 impl Plane {
     /// Returns when the node has left the cluster.
@@ -28,9 +44,14 @@ impl Plane {
         let mut judgement = Judgement::default();
         let mut verdicts = Verdicts::new();
         let mut reports = Vec::new();
-        while self.lb.lock().is_some() {
+        let mut last_round: Option<QuietRound> = None;
+        while let Ok(connections) = self.with_lb(|lb| Ok(lb.connections_to_all())) {
             reports.extend(self.exchange_with_proxies(&verdicts).await);
             let start = Instant::now();
+            if reports.is_empty() && last_round.is_some_and(|last| last.holds(connections, start)) {
+                tick(IDLE_ROUND).await;
+                continue;
+            }
             let now = start - origin;
             let before = std::mem::take(&mut verdicts);
             let reported = std::mem::take(&mut reports);
@@ -48,6 +69,9 @@ impl Plane {
             if verdicts != before {
                 reports = self.exchange_with_proxies(&verdicts).await;
             }
+            let is_quiet =
+                verdicts.is_empty() && !judgement.is_busy(now) && self.troubles.lock().is_empty();
+            last_round = is_quiet.then_some(QuietRound { at: start, connections });
             let period = if judgement.is_busy(now) { ROUND } else { IDLE_ROUND };
             if least_pause > period { sleep(least_pause) } else { tick(period) }.await;
         }
