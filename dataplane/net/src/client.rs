@@ -175,7 +175,7 @@ impl NetClient {
             }
             // The process is of an earlier version.
             Ok(_) | Err(NetClientError::Refused(_) | NetClientError::Protocol) => {
-                Ok(StatusUpdate { status: self.status().await?, positions: None })
+                Ok(self.status().await?.into())
             }
             Err(error) => Err(error),
         }

@@ -14,6 +14,12 @@ pub struct StatusUpdate {
     pub(crate) positions: Option<Vec<usize>>,
 }
 
+impl From<NetStatus> for StatusUpdate {
+    fn from(status: NetStatus) -> StatusUpdate {
+        StatusUpdate { status, positions: None }
+    }
+}
+
 impl StatusUpdate {
     /// Updates the result of all earlier updates. In an unchanged peer, the ages `last_handshake`
     /// and `measured` do not advance.

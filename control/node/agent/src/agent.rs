@@ -536,7 +536,7 @@ impl Agent {
 
     /// State of the overlay and of DNS.
     pub fn net_status(&self) -> NetStatus {
-        self.context.plane.net_status()
+        Arc::unwrap_or_clone(self.context.plane.net_status())
     }
 
     /// The paths within this node's trusted subnets.

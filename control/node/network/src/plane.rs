@@ -60,7 +60,7 @@ use crate::{
     Bans,
     inspect::Flows,
     ports::HostPorts,
-    state::{NetProcess, NodeState, PlaneNode},
+    state::{NodeState, PlaneNode},
     supervisor::NetSupervisor,
     tables::Endpoints,
 };
@@ -95,7 +95,6 @@ pub(crate) struct PlanePaths {
 pub struct Plane {
     paths: PlanePaths,
     edge: EdgeConfig,
-    firewall: Mutex<firewall::FirewallState>,
     links: Links,
     /// `None` until it is open, and after the node has left the cluster.
     lb: Mutex<Option<Lb>>,
@@ -121,9 +120,6 @@ pub struct Plane {
     ended: watch::Sender<BTreeSet<String>>,
     /// Errors of what [`Plane::run`] repeats.
     errors: RepeatedErrors,
-    status: Mutex<NetStatus>,
-    /// What the judge has found in its last round.
-    troubles: Mutex<shoal_model::TrafficTroubles>,
     /// Listeners for flows.
     pub flows: Arc<Flows>,
 }
@@ -172,10 +168,7 @@ impl Plane {
             ended: watch::Sender::default(),
             paths,
             edge,
-            firewall: Mutex::default(),
             errors: RepeatedErrors::default(),
-            status: Mutex::default(),
-            troubles: Mutex::default(),
             flows: Arc::default(),
         })
     }
@@ -200,13 +193,13 @@ impl Plane {
     }
 
     /// The last status of the `shoal net` process. The ages in idle peers are outdated.
-    pub fn net_status(&self) -> NetStatus {
-        self.status.lock().clone()
+    pub fn net_status(&self) -> Arc<NetStatus> {
+        Arc::clone(&self.core.read().net)
     }
 
     /// Whether the tunnel accepts AES-256-GCM, by its last status.
     pub fn accepts_aes(&self) -> bool {
-        self.status.lock().accepts_aes
+        self.net_status().accepts_aes
     }
 
     /// Use of the load balancer's connection table.
@@ -240,17 +233,12 @@ impl Plane {
     /// contains the node's public key.
     pub(crate) async fn start_net(&self) -> Result<NetStatus> {
         self.take_net_status(self.net.status_update().await?);
-        Ok(self.net_status())
+        Ok(Arc::unwrap_or_clone(self.net_status()))
     }
 
     /// Returns whether the status is of another process or device than the last one.
     fn take_net_status(&self, update: StatusUpdate) -> bool {
-        let mut status = self.status.lock();
-        update.apply_to(&mut status);
-        let net =
-            NetProcess { pid: status.pid, ifindex: status.ifindex, label_key: status.label_key };
-        drop(status);
-        self.core.change(|state| state.handle_net(net))
+        self.core.change(|state| state.handle_net(update))
     }
 
     /// Removes the data plane, because the node leaves its cluster. The load balancer's programs

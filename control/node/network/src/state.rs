@@ -23,6 +23,7 @@ mod containers;
 #[cfg(test)]
 mod generated;
 mod owned;
+mod probes;
 mod readings;
 mod repairs;
 mod rounds;
@@ -30,6 +31,7 @@ mod rounds;
 pub(crate) use checks::CheckState;
 pub(crate) use commands::{Command, Depth, Outcome, Step, Update};
 pub(crate) use owned::{Flaw, Object, is_own_link};
+pub(crate) use probes::ProbedPorts;
 pub(crate) use readings::{AttachedLinks, HostReading, Inventory, OwnSettings, Reading};
 
 use crate::{
@@ -47,8 +49,10 @@ use ipnetwork::{IpNetwork, Ipv4Network};
 use shoal_decisions::traffic::Silence;
 use shoal_links::HOST_VETH_ADDRESSES;
 use shoal_model::{
-    AssignedTask, ClientPolicy, NetAddresses, NodeTable, PortKey, XdpProblem, is_proxy,
+    AssignedTask, ClientPolicy, NetAddresses, NodeTable, PortKey, TrafficTroubles, XdpProblem,
+    is_proxy,
 };
+use shoal_net::{NetStatus, StatusUpdate};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -81,12 +85,18 @@ pub(crate) enum PlaneNode {
     Alone,
 }
 
-/// What the `shoal net` process has told of its device.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct NetProcess {
-    pub(crate) pid: u32,
-    pub(crate) ifindex: u32,
-    pub(crate) label_key: u64,
+/// The part of the status of `shoal net` that the tables depend on.
+#[derive(PartialEq, Eq)]
+struct NetProcess {
+    pid: u32,
+    ifindex: u32,
+    label_key: u64,
+}
+
+impl NetProcess {
+    fn of(status: &NetStatus) -> NetProcess {
+        NetProcess { pid: status.pid, ifindex: status.ifindex, label_key: status.label_key }
+    }
 }
 
 /// `handle_*` take input, `poll_*` give output, and fields are only read from outside.
@@ -99,7 +109,8 @@ pub(crate) struct NodeState {
     pub(crate) checks: CheckState,
     pub(crate) local: Endpoints,
     pub(crate) node: NodeLinks,
-    net: NetProcess,
+    /// The last status of the `shoal net` process.
+    pub(crate) net: Arc<NetStatus>,
     /// Why there is no such process.
     net_failure: Option<NetFailure>,
     /// Index of the device for plain packets, while there is one.
@@ -147,6 +158,9 @@ pub(crate) struct NodeState {
     pub(crate) applied: Option<Input>,
     /// Why the last update failed.
     pub(crate) last_error: Option<String>,
+    /// What the judge has found in its last round.
+    pub(crate) troubles: TrafficTroubles,
+    pub(crate) firewall: probes::FirewallProbes,
     agenda: rounds::Agenda,
     repairs: repairs::Repairs,
 }
@@ -175,7 +189,7 @@ impl NodeState {
             assigned: local.iter().map(|(id, own)| (id.clone(), own.all_addresses())).collect(),
             local,
             node,
-            net: NetProcess::default(),
+            net: Arc::default(),
             net_failure: None,
             plain_ifindex: None,
             arriving: BTreeSet::new(),
@@ -199,6 +213,8 @@ impl NodeState {
             applied_generation: 0,
             applied: None,
             last_error: None,
+            troubles: TrafficTroubles::default(),
+            firewall: probes::FirewallProbes::default(),
             agenda: rounds::Agenda::default(),
             repairs: repairs::Repairs::default(),
         }
@@ -312,14 +328,20 @@ impl NodeState {
     }
 
     /// Returns whether this is another process or device than before.
-    pub(crate) fn handle_net(&mut self, net: NetProcess) -> bool {
+    pub(crate) fn handle_net(&mut self, update: StatusUpdate) -> bool {
         self.net_failure = None;
-        let before = std::mem::replace(&mut self.net, net);
+        let before = NetProcess::of(&self.net);
+        update.apply_to(Arc::make_mut(&mut self.net));
+        let net = NetProcess::of(&self.net);
         if before != net {
             self.agenda.retry_now();
             self.request_update();
         }
         before.pid != net.pid || before.ifindex != net.ifindex
+    }
+
+    pub(crate) fn handle_troubles(&mut self, troubles: TrafficTroubles) {
+        self.troubles = troubles;
     }
 
     /// Takes the public keys of all peers that do not respond.

@@ -73,7 +73,7 @@ impl Plane {
     /// Whether the tunnel reaches a node at a public address, and without a relay.
     pub fn has_direct_internet_path(&self, node: &str) -> bool {
         let key = self.core.read().table.peers.get(node).map(|peer| peer.public_key.clone());
-        let status = self.status.lock();
+        let status = self.net_status();
         let peer = status.peers.iter().find(|peer| Some(&peer.public_key) == key.as_ref());
         peer.is_some_and(|peer| peer.path == PathKind::Direct.name() && !peer.unresponsive)
     }

@@ -1,9 +1,6 @@
 //! The host's firewall and containers' outgoing flows: the rule by which they ask it, and the search
 //! for a kill switch that they go past without it.
-use super::{
-    Plane,
-    firewall::{LEGACY_INTERVAL, PROBE_INTERVAL, UNKNOWN_V4},
-};
+use super::{Plane, firewall::UNKNOWN_V4};
 use shoal_lb::{
     firewall_tags::{INTERFACE_AT, LEAVING, LEAVING_FRAGMENTABLE, NEXT_HOP_AT},
     has_kill_switch,
@@ -19,22 +16,10 @@ pub(super) const RULE: EgressRule = EgressRule {
 /// No VPN has its server at this port, which kill switches would leave open.
 const UNKNOWN_SERVER: SocketAddrV4 = SocketAddrV4::new(UNKNOWN_V4, 53_680);
 
-/// What is known of the firewall's way out.
-#[derive(Default)]
-pub(super) struct EgressState {
-    /// When a kill switch was looked for, and whether there was one.
-    pub(super) probed: Option<(Instant, bool)>,
-    /// The interfaces of the main table's default routes.
-    exits: Vec<u32>,
-}
-
 impl Plane {
     /// Sets the interfaces at which to look for a kill switch.
     pub(super) fn set_exits(&self, exits: Vec<u32>) {
-        let state = &mut self.firewall.lock().egress;
-        if state.exits != exits {
-            (state.exits, state.probed) = (exits, None);
-        }
+        self.core.change(|state| state.firewall.handle_exits(exits));
     }
 
     /// Whether the host has a kill switch, and the operator has not chosen if containers obey it.
@@ -43,16 +28,16 @@ impl Plane {
         if self.edge.firewall_egress.is_some() || self.core.read().completed == 0 {
             return false;
         }
-        let state = &mut self.firewall.lock().egress;
-        let is_fresh = |&(at, found): &(Instant, bool)| {
-            at.elapsed() < if found { LEGACY_INTERVAL } else { PROBE_INTERVAL }
-        };
-        if let Some((_, found)) = state.probed.filter(is_fresh) {
+        let state = self.core.read();
+        if let Some(found) = state.firewall.has_kill_switch(Instant::now()) {
             return found;
         }
+        let began = state.firewall.epoch;
+        let exits = state.firewall.exits.clone();
+        drop(state);
         let found =
-            state.exits.iter().any(|exit| has_kill_switch(*exit, UNKNOWN_SERVER).unwrap_or(false));
-        state.probed = Some((Instant::now(), found));
+            exits.iter().any(|exit| has_kill_switch(*exit, UNKNOWN_SERVER).unwrap_or(false));
+        self.core.change(|state| state.firewall.handle_kill_switch(began, found, Instant::now()));
         found
     }
 }

@@ -1,7 +1,7 @@
 //! The host's firewall: finds the published ports that it closes.
-use super::{HostFirewall, Plane, egress_firewall::EgressState};
+use super::{HostFirewall, Plane};
 use crate::ports::{answers_at, on_node};
-use crate::{direct::direct, tables::NodeLinks};
+use crate::{direct::direct, state::ProbedPorts, tables::NodeLinks};
 use ipnetwork::IpNetwork;
 use shoal_lb::{
     firewall_tags::{ASKED, TAGGED},
@@ -15,7 +15,7 @@ use std::{
     fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::Path,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 pub(super) const TAG: PriorityTag = PriorityTag { mask: TAGGED, value: ASKED };
@@ -25,33 +25,11 @@ pub(super) const UNKNOWN_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0x5368, 0, 
 pub(super) const CLIENT_PORT: u16 = 53_680;
 /// Ranges of ports that are probed, each by its first port.
 const MAX_PROBES: usize = 64;
-/// Ports are probed again when they or the rules change, and after this time, since legacy iptables
-/// gives no notice. A firewall may log each probe that it drops.
-pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(300);
-/// The same while a port is closed on a host with legacy iptables, so that its finding ends soon.
-pub(super) const LEGACY_INTERVAL: Duration = Duration::from_secs(15);
-
-/// What is known of the firewall.
-#[derive(Default)]
-pub(super) struct FirewallState {
-    probed: Option<Probed>,
-    /// How often the rules have changed.
-    changes: u64,
-    pub(super) egress: EgressState,
-}
-
-struct Probed {
-    at: Instant,
-    published: Vec<PortRange>,
-    closed: Vec<PortRange>,
-}
 
 impl Plane {
     /// Makes the next [`Plane::firewall_health`] probe the ports again.
     pub(super) fn forget_probes(&self) {
-        let mut state = self.firewall.lock();
-        (state.probed, state.egress.probed) = (None, None);
-        state.changes += 1;
+        self.core.change(|state| state.firewall.handle_changed_rules());
     }
 
     /// Blocks for 200 ms when it finds a port closed.
@@ -109,29 +87,24 @@ impl Plane {
             let all = all.chain(own.map(|port| (port.protocol, port.published)));
             (desired.node.clone(), address, ranges(all))
         };
-        if let Some(last) = &self.firewall.lock().probed
-            && last.published == published
-            && last.at.elapsed() < PROBE_INTERVAL
-            && (last.closed.is_empty()
-                || last.at.elapsed() < LEGACY_INTERVAL
-                || !has_legacy_tables())
+        let last = self.core.read().firewall.ports.clone();
+        if let Some(last) = last
+            && last.holds_for(&published, has_legacy_tables, Instant::now())
         {
-            return last.closed.clone();
+            return last.closed;
         }
         let unknown: IpAddr = if address.is_ipv4() { UNKNOWN_V4.into() } else { UNKNOWN_V6.into() };
         let probe = |ports: &PortRange| {
             let (client, server) = ((unknown, CLIENT_PORT).into(), (address, ports.first).into());
             first_packet(ports.udp, [client, server])
         };
-        let changes = self.firewall.lock().changes;
+        let began = self.core.read().firewall.epoch;
         let admitted = admits(&node, &Vec::from_iter(published.iter().map(probe)));
         let closed = published.iter().zip(admitted).filter(|(_, is_admitted)| !is_admitted);
         let closed: Vec<_> =
             closed.map(|(ports, _)| *ports).take(NodeHealth::MAX_ENTRIES).collect();
-        let probed = Probed { at: Instant::now(), published, closed: closed.clone() };
-        // firewalld closes all ports while it reloads, and may have ended that since the probes left.
-        let mut state = self.firewall.lock();
-        state.probed = (state.changes == changes).then_some(probed);
+        let probed = ProbedPorts { at: Instant::now(), published, closed: closed.clone() };
+        self.core.change(|state| state.firewall.handle_ports(began, probed));
         closed
     }
 }

@@ -45,7 +45,7 @@ impl Plane {
                 let table = desired.named_table();
                 Some((Names::new(&table, &desired.node, &desired.local, &hostname), outside))
             };
-            let refused = || self.status.lock().refused_names.clone();
+            let refused = || self.net_status().refused_names.clone();
             if let Err(error) = self.flows.forward_events(&mut events, names, refused).await {
                 tracing::warn!("cannot read flow events: {error:#}");
                 sleep(NET_CHECK_INTERVAL).await;

@@ -69,8 +69,9 @@ impl Plane {
             if verdicts != before {
                 reports = self.exchange_with_proxies(&verdicts).await;
             }
-            let is_quiet =
-                verdicts.is_empty() && !judgement.is_busy(now) && self.troubles.lock().is_empty();
+            let is_quiet = verdicts.is_empty()
+                && !judgement.is_busy(now)
+                && self.core.read().troubles.is_empty();
             last_round = is_quiet.then_some(QuietRound { at: start, connections });
             let period = if judgement.is_busy(now) { ROUND } else { IDLE_ROUND };
             if least_pause > period { sleep(least_pause) } else { tick(period) }.await;
@@ -92,7 +93,8 @@ impl Plane {
         let by_hash = verdicts.iter().map(|(task, verdict)| (shoal_lb::id(task), *verdict));
         self.with_lb(|lb| lb.set_verdicts(&by_hash.collect()))?;
         let time = Timestamp::from(std::time::SystemTime::now());
-        *self.troubles.lock() = judgement.troubles(now, time);
+        let troubles = judgement.troubles(now, time);
+        self.core.change(|state| state.handle_troubles(troubles));
         Ok(verdicts)
     }
 
@@ -106,6 +108,6 @@ impl Plane {
 
     /// What this node's traffic shows to be wrong with the services that it calls.
     pub fn traffic_troubles(&self) -> TrafficTroubles {
-        self.troubles.lock().clone()
+        self.core.read().troubles.clone()
     }
 }

@@ -54,7 +54,7 @@ impl Plane {
         loop {
             tick(PROBE_INTERVAL).await;
             let Some(input) = self.input_with_near_services() else { continue };
-            if self.status.lock().overloaded {
+            if self.net_status().overloaded {
                 tracing::debug!("round trips are not measured while this node is overloaded");
                 continue;
             }
@@ -78,7 +78,7 @@ impl Plane {
     }
 
     fn round_trips(&self, input: &Input) -> BTreeMap<String, Duration> {
-        let status = self.status.lock();
+        let status = self.net_status();
         let measured = status.peers.iter().filter_map(|peer| {
             Some((
                 peer.public_key.as_str(),

@@ -56,7 +56,7 @@ impl Plane {
     /// The longest measured round trip to another node, a second at most. Zero if none is known.
     pub fn longest_round_trip(&self) -> Duration {
         let longest =
-            self.status.lock().peers.iter().filter_map(|p| p.round_trip).fold(0.0, f64::max);
+            self.net_status().peers.iter().filter_map(|p| p.round_trip).fold(0.0, f64::max);
         Duration::from_secs_f64(longest.min(1.0))
     }
 
@@ -67,7 +67,7 @@ impl Plane {
 
     /// The overlay with only the peers whose paths may have a problem, by the last status.
     pub fn suspect_paths(&self) -> Overlay {
-        inspect::suspect_paths(&self.status.lock())
+        inspect::suspect_paths(&self.net_status())
     }
 
     /// The same after a new measurement of the paths to these peers.

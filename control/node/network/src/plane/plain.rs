@@ -210,7 +210,7 @@ impl Plane {
 
     fn wake_busy_plain_paths(&self) {
         let encrypted = BTreeMap::from_iter(
-            self.status.lock().peers.iter().map(|peer| (peer.public_key.clone(), peer.tx_bytes)),
+            self.net_status().peers.iter().map(|peer| (peer.public_key.clone(), peer.tx_bytes)),
         );
         let mut state = self.plain.lock();
         let PlainState { maps: Some(maps), applied: Some((_, table)), peers, .. } = &mut *state

@@ -33,7 +33,7 @@ impl Plane {
         let is_kept =
             |port: &&PortBinding| !left_out.contains_key(&(port.protocol, port.published));
         let ports: &[PortBinding] = &Vec::from_iter(ports.iter().filter(is_kept).cloned());
-        let net_pid = self.status.lock().pid;
+        let net_pid = self.net_status().pid;
         self.ports.lock().net_pid = net_pid;
         // No socket holds the routing mesh's ports, nor the node's own while a process restarts.
         let is_refused = |port: &&PortBinding| {

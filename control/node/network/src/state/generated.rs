@@ -3,7 +3,7 @@
 mod host;
 
 use super::{
-    CheckState, Command, Depth, NetProcess, NodeState, Object, Outcome, PlaneNode,
+    CheckState, Command, Depth, NodeState, Object, Outcome, PlaneNode,
     repairs::{MAX_PAUSE, PROMPT_REPAIRS},
     rounds::pause_after,
 };
@@ -83,7 +83,8 @@ impl Node {
 
     fn report_net(&mut self) {
         let ifindex = self.host.links[OVERLAY].ifindex;
-        self.state.handle_net(NetProcess { pid: ifindex, ifindex, label_key: 0 });
+        let status = shoal_net::NetStatus { pid: ifindex, ifindex, ..Default::default() };
+        self.state.handle_net(status.into());
     }
 
     fn attach(&mut self, id: &str) {
