@@ -33,7 +33,7 @@ jobs:
     timeout-minutes: 300
     container:
       # Debian 12 is the oldest supported release.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests make namespaces and cgroups, and load eBPF programs. Their overlay mounts in /tmp need a file system
       # that is no overlay itself, and their orphaned processes need a parent.
       options: --privileged --cgroupns host --volume /tmp --init

@@ -23,7 +23,7 @@ jobs:
     # A shared runner is not the quiet machine that these tests need.
     continue-on-error: ${{ inputs.steps == 'timing' }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # ci.yml has the reasons for the options.
       options: --privileged --cgroupns host --volume /tmp --init
       volumes:

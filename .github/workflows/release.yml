@@ -20,7 +20,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     # Packages are built on Debian 12, the oldest supported release.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
@@ -32,8 +32,8 @@ jobs:
           path: |
             /usr/local/cargo/registry
             ${{ matrix.directory }}/build
-          key: release-1.95-${{ matrix.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
-          restore-keys: release-1.95-${{ matrix.arch }}-
+          key: release-1.100-${{ matrix.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          restore-keys: release-1.100-${{ matrix.arch }}-
       - run: cargo xtask package --arch ${{ matrix.arch }} --tarball
       - uses: actions/upload-artifact@v7
         with:
@@ -65,7 +65,7 @@ jobs:
     needs: build
     runs-on: ubuntu-24.04
     timeout-minutes: 15
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
         with:

@@ -16,14 +16,11 @@ pub fn shoal() -> anyhow::Result<PathBuf> {
     env::var_os("SHOAL_PROGRAM").map_or_else(|| ours("shoal"), |given| Ok(given.into()))
 }
 
-/// Returns the path of a program of this workspace. It is next to the running program, or one
-/// directory above, as tests are in `deps/`.
+/// Returns the path of a program of this workspace. It is in the profile's directory.
 pub(crate) fn ours(name: &str) -> anyhow::Result<PathBuf> {
     let executable = env::current_exe().context("cannot tell which program runs")?;
-    let mut dir = executable.parent().context("the executable has no directory")?;
-    if dir.ends_with("deps") {
-        dir = dir.parent().context("deps/ is in no directory")?;
-    }
+    let dir = profile_of_test(&executable).or(executable.parent());
+    let dir = dir.context("the executable has no directory")?;
     let program = dir.join(name);
     if !program.is_file() {
         bail!(
@@ -36,8 +33,13 @@ pub(crate) fn ours(name: &str) -> anyhow::Result<PathBuf> {
 
 /// Whether this program is a test. The demo and the benchmarks show and measure what users get.
 pub(crate) fn is_test() -> bool {
-    env::current_exe()
-        .is_ok_and(|program| program.parent().is_some_and(|dir| dir.ends_with("deps")))
+    env::current_exe().is_ok_and(|program| profile_of_test(&program).is_some())
+}
+
+/// Cargo leaves a test program in `PROFILE/build/PACKAGE/HASH/out`.
+fn profile_of_test(program: &Path) -> Option<&Path> {
+    let out = program.parent().filter(|directory| directory.ends_with("out"))?;
+    out.ancestors().nth(3).filter(|directory| directory.ends_with("build"))?.parent()
 }
 
 /// Returns the docker client: `SHOAL_DOCKER`, which xtask sets, or the one in `PATH`.

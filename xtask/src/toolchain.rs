@@ -79,17 +79,12 @@ impl Toolchain {
 /// nightly, if that has `rust-src` and an LLVM that bpf-linker supports. Otherwise it is
 /// [`NIGHTLY`] or Debian's, installed if missing.
 pub(crate) fn prepare() -> anyhow::Result<Toolchain> {
-    let toolchain = with_source()?;
+    let toolchain = chosen()?.map_or_else(install, Ok)?;
     if toolchain.sysroot == Path::new(DEBIAN) && toolchain.llvm()? < *LINKER_LLVMS.start() {
         packages::upgrade(&debian())?;
     }
     prepare_linker(&toolchain)?;
     Ok(toolchain)
-}
-
-/// The same toolchain, without the linker.
-pub(crate) fn with_source() -> anyhow::Result<Toolchain> {
-    chosen()?.map_or_else(install, Ok)
 }
 
 fn chosen() -> anyhow::Result<Option<Toolchain>> {

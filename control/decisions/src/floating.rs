@@ -124,7 +124,7 @@ pub fn plan(state: &State, reports: &Reports, unserved: &BTreeSet<String>) -> Ve
         let holder = holder.filter(|node| is_eligible(one, node));
         let ready = candidates(state, one).into_iter().filter_map(|node| {
             let Some(Fitness::Ready(mac)) = fitness(reports, one, node) else { return None };
-            Some((node, *mac)).filter(|_| !is_holder(one, node))
+            (!is_holder(one, node)).then_some((node, *mac))
         });
         let held = |node: &Node| all.iter().filter(|other| is_holder(other, node)).count();
         let Some((best, mac)) = ready.min_by_key(|(node, _)| (flaws(node), held(node))) else {

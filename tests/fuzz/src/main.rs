@@ -1,7 +1,7 @@
 //! Fuzz targets for Shoal's own parsers: `docs/contributing/fault-testing.md`.
 //!
 //! Every build replays inputs. That of `cargo xtask fuzz` also searches for new ones, with libFuzzer.
-#![expect(clippy::unwrap_used, reason = "a target reports a failure by panicking")]
+#![allow(clippy::unwrap_used, reason = "a target reports a failure by panicking")]
 
 mod corpus;
 #[cfg(feature = "guided")]

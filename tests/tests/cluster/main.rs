@@ -1,6 +1,6 @@
 //! Multi-node tests: real daemons, real kernel objects, the real docker client.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
+#![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 
 mod addresses;
 mod api;

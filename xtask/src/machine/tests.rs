@@ -17,19 +17,19 @@ fn sample_with_a_longer_name() {}
 fn run(table: &str, variables: &[&str], arguments: &[&str]) -> (bool, String) {
     let name = format!("shoal-runner-{}-{:?}", std::process::id(), thread::current().id());
     let root = env::temp_dir().join(name);
-    for directory in ["xtask", "deps", "crate", "ebpf/objects/built"] {
+    for directory in ["xtask", "build/crate/0123/out", "crate", "ebpf/objects/built"] {
         fs::create_dir_all(root.join(directory)).unwrap();
     }
     for path in ["xtask/runner", "xtask/probe", "xtask/ebpf-digest", "ebpf/maps", "ebpf/programs"] {
         symlink(workspace::root().join(path), root.join(path)).unwrap();
     }
-    symlink(env::current_exe().unwrap(), root.join("deps/program-0123")).unwrap();
+    symlink(env::current_exe().unwrap(), root.join("build/crate/0123/out/program-0123")).unwrap();
     fs::write(root.join("xtask/needs.txt"), format!("{table}\n")).unwrap();
     fs::write(root.join("ebpf/objects/built/record"), "another digest\n").unwrap();
     let mut runner = Command::new(root.join("xtask/runner"));
     runner.current_dir(root.join("crate")).env_clear().env("PATH", env::var("PATH").unwrap());
     runner.envs(variables.iter().map(|name| (name, "1"))).env("SHOAL_DOCKER", "/nonexistent");
-    runner.args(["../deps/program-0123", "--ignored", SAMPLE]).args(arguments);
+    runner.args(["../build/crate/0123/out/program-0123", "--ignored", SAMPLE]).args(arguments);
     let ended = runner.output().unwrap();
     fs::remove_dir_all(root).unwrap();
     (ended.status.success(), String::from_utf8(ended.stdout).unwrap())

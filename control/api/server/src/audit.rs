@@ -133,13 +133,13 @@ impl Files {
         let mut options = OpenOptions::new();
         let mut file =
             options.create(true).append(true).read(true).mode(0o600).open(self.path(0))?;
-        let (length, mut last) = (file.metadata()?.len(), [b'\n']);
+        let (length, mut last) = (file.metadata()?.len(), *b"\n");
         match length.checked_sub(1) {
             Some(end) => file.read_exact_at(&mut last, end)?,
             None => File::open(&self.directory)?.sync_all()?,
         }
         // A crash or a full disk may have left half a line.
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n")?;
         }
         Ok((file, length))

@@ -1,4 +1,5 @@
 //! openraft's view of the log on disk.
+#![expect(clippy::result_large_err, reason = "openraft prescribes these errors")]
 
 use crate::{
     bugs::{self, Bug},

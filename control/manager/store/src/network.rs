@@ -1,5 +1,6 @@
 //! openraft's calls to other managers over the [`Transport`]. Records when each manager last
 //! answered.
+#![expect(clippy::result_large_err, reason = "openraft prescribes these errors")]
 
 use crate::{
     adaptive_timeout::{AdaptiveTimeout, within},

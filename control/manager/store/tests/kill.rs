@@ -63,7 +63,7 @@ async fn writer() {
         .map(|task| {
             let store = store.clone();
             tokio::spawn(async move {
-                for i in 0.. {
+                for i in 0..u64::MAX {
                     let name = format!("{from}-{task}-{i}");
                     let pair = vec![put(format!("{name}-x")), put(format!("{name}-y"))];
                     store.propose(pair).await.unwrap();

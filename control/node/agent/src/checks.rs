@@ -133,12 +133,12 @@ impl CheckedTask<'_> {
                 results.second = CheckResult::Unknown;
             });
             self.context.reports.set_readiness(self.id(), None);
-            return pending().await;
+            pending::<!>().await;
         };
         let main = shoal_common::boxed(self.repeat(checks, CheckKind::Main, &checks.probe));
         let Some(second) = &checks.second else {
             plane.set_check_result(self.id(), CheckKind::Second, CheckResult::Unknown);
-            return main.await;
+            main.await;
         };
         tokio::select! {
             never = main => never,

@@ -158,7 +158,7 @@ impl HostPorts {
             if has_room || published == 0 {
                 match reserve(port, with_v6, |key| avoid(key) || self.all.has(key, port.host_ip)) {
                     Ok((reservation, number)) => {
-                        owned.sockets.extend(Some(reservation).filter(|_| has_room));
+                        owned.sockets.extend(has_room.then_some(reservation));
                         published = number;
                     }
                     // A connection of the host has it as its source port.

@@ -182,7 +182,7 @@ impl RowPacker {
         self.instruct(LITERAL, 0);
         self.packed.push(id[0]);
         let value = |digit: u8| u16::from(digit - if digit > b'9' { b'a' - 10 } else { b'0' });
-        for three in id[1..].chunks_exact(3) {
+        for three in id[1..].as_chunks::<3>().0 {
             let number = (value(three[0]) * 36 + value(three[1])) * 36 + value(three[2]);
             self.packed.extend_from_slice(&number.to_le_bytes());
         }
@@ -265,7 +265,7 @@ impl RowUnpacker {
         match (instruction & 3, instruction >> 2) {
             (LITERAL, 0) => {
                 rows.push(*packed.split_off_first()?);
-                for two in packed.split_off(..ID_LENGTH / 3 * 2)?.chunks_exact(2) {
+                for two in packed.split_off(..ID_LENGTH / 3 * 2)?.as_chunks::<2>().0 {
                     let three = usize::from(u16::from_le_bytes([two[0], two[1]]));
                     let first = *DIGITS.get(three / (36 * 36))?;
                     rows.extend_from_slice(&[first, DIGITS[three / 36 % 36], DIGITS[three % 36]]);

@@ -44,8 +44,8 @@ pub(crate) fn merge(
     let mut rest = packets;
     while let Some(((head, checksums), followers)) = rest.split_first() {
         // The last packet can't be merged with a following one: don't parse it.
-        let mut run = Some(head)
-            .filter(|_| !followers.is_empty())
+        let mut run = (!followers.is_empty())
+            .then_some(head)
             .and_then(|head| Layout::of(&buf[head.clone()], *checksums, node))
             .filter(|layout| kinds.contains(&layout.kind))
             .map(|layout| Run::start(layout, &buf[head.clone()]));

@@ -39,8 +39,8 @@ pub(crate) fn is_routing_mesh(packet: &[u8], own_address: Option<Ipv4Addr>) -> b
 pub(crate) fn too_long(packet: &[u8], mtu: usize) -> Option<Vec<u8>> {
     match packet.first()? >> 4 {
         4 if packet.len() > mtu.max(20) => error_v4(packet, mtu),
-        6 if packet.len() > mtu.max(MIN_MTU_V6) => Some(error_v6(packet, mtu.max(MIN_MTU_V6)))
-            .filter(|_| packet[6] != ICMPV6 || packet[40] >= 128),
+        6 if packet.len() > mtu.max(MIN_MTU_V6) => (packet[6] != ICMPV6 || packet[40] >= 128)
+            .then(|| error_v6(packet, mtu.max(MIN_MTU_V6))),
         _ => None,
     }
 }

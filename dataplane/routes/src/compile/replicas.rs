@@ -40,8 +40,8 @@ impl<'a> Groups<'a> {
         let (mut all, mut places, mut alike) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
         for member @ (host, one) in members {
             let is_replica = one.has_own_labels() || one.labels.contains_key(SERVICE);
-            let name = Some(&one.name).filter(|_| !is_replica);
-            let node = Some(&host.id).filter(|_| !asks_for_routes(&one.labels));
+            let name = (!is_replica).then_some(&one.name);
+            let node = (!asks_for_routes(&one.labels)).then_some(&host.id);
             let runs = runs(&member);
             let key = (runs, name, node, &one.labels, &one.ports, &one.withheld);
             let place = *alike.entry(key).or_insert(all.len());

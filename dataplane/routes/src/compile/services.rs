@@ -171,7 +171,7 @@ impl<'a> Directory<'a> {
             near.map(|(network, _)| (network, "")),
             self.settings.network.as_deref().map(|network| (network, "")),
             // An alias on some other network must not take the place of a public name.
-            Some(("", "")).filter(|_| !name.contains('.')),
+            (!name.contains('.')).then_some(("", "")),
         ];
         let by_alias = || {
             let mut keys =

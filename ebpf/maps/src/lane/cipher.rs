@@ -1,6 +1,7 @@
 //! ChaCha20-Poly1305 (RFC 8439) for eBPF programs, which cannot call the kernel's.
 //!
 //! No branch and no address depends on a key or on the text. All words are little endian.
+#![allow(clippy::needless_range_loop, reason = "the verifier follows indexes, not iterators")]
 
 /// Blocks of 16 bytes for the associated data and the message together. Block numbers are taken
 /// modulo this, which shows the verifier that they are in bounds.
@@ -181,7 +182,6 @@ impl State {
     }
 
     #[inline(always)]
-    #[expect(clippy::needless_range_loop, reason = "the index selects from four arrays")]
     fn add_input(&mut self, counter: u32) {
         for i in 0..16 {
             self.stream[i] = self.stream[i].wrapping_add(match i {

@@ -67,7 +67,7 @@ fn marked(list: &[u8]) -> Vec<u8> {
 }
 
 fn with_checksums(mut tar: Vec<u8>) -> Vec<u8> {
-    for block in tar.chunks_exact_mut(BLOCK) {
+    for block in tar.as_chunks_mut::<BLOCK>().0 {
         let mut header = Header::from_byte_slice(block).clone();
         if header.as_old().cksum == MARK {
             header.set_cksum();

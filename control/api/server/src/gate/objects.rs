@@ -171,7 +171,7 @@ fn of_cluster(
     let (is_own, id) = match object {
         Object::Service | Object::ServiceInQuery => {
             let service = lookup::service(state, reference)?;
-            (scope.has_service(service), Some(&service.id).filter(|_| object == Object::Service))
+            (scope.has_service(service), (object == Object::Service).then_some(&service.id))
         }
         Object::Stack => (scope.has(reference, Some(reference)), None),
         Object::ServiceName => (scope.has_service_named(reference), None),

@@ -28,7 +28,7 @@ impl RunnerContext {
                 }
             }
             if orders.changed().await.is_err() {
-                return pending().await;
+                pending::<!>().await;
             }
         }
     }

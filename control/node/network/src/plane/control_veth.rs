@@ -203,7 +203,7 @@ impl ControlVeth {
 
 /// Runs until it is dropped.
 async fn accept_all(veth: Option<ControlVeth>, accepted: &mpsc::Sender<TcpStream>) -> Infallible {
-    let Some(veth) = veth else { return pending().await };
+    let Some(veth) = veth else { pending::<!>().await };
     let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
     loop {
         let Err(error) = accept_until_error(&veth, accepted, &mut backoff).await;

@@ -17,7 +17,7 @@ impl Plane {
     pub async fn follow_ipv4_servers(&self, task: &str) -> Infallible {
         let has_ipv6 = self.addresses_of(task).iter().any(|at| at.v6.is_some());
         if !has_ipv6 || self.bindings_of(task).is_empty() {
-            return pending().await;
+            pending::<!>().await;
         }
         let mut known = BTreeSet::new();
         let mut pause = FIRST_PAUSE;

@@ -76,7 +76,9 @@ impl Socket {
             unsafe { (zeroed(), zeroed()) };
         let mut addresses = [empty(); N];
         let mut control = [ControlMessages::EMPTY; N];
-        for (i, slot) in received.buf.chunks_exact_mut(MESSAGE_SIZE).take(max).enumerate() {
+        for (i, slot) in
+            received.buf.as_chunks_mut::<MESSAGE_SIZE>().0.iter_mut().take(max).enumerate()
+        {
             iovs[i] = libc::iovec { iov_base: slot.as_mut_ptr().cast(), iov_len: MESSAGE_SIZE };
             let header = &mut messages[i].msg_hdr;
             header.msg_name = (&raw mut addresses[i]).cast();

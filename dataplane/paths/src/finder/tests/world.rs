@@ -181,9 +181,9 @@ impl World {
             next_port: 1_024,
         };
         world.send_tables();
-        for from in 0..sites.len() {
+        for (from, node) in world.nodes.iter_mut().enumerate().take(sites.len()) {
             for to in (0..sites.len()).filter(|to| *to != from && is_called(sites[*to])) {
-                world.nodes[from].waiting.insert(member(to), now);
+                node.waiting.insert(member(to), now);
             }
         }
         world.run(5);
