@@ -4,7 +4,6 @@ use crate::patiently;
 use anyhow::{Context as _, bail};
 use rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, pem::PemObject as _},
 };
 use std::{
@@ -55,7 +54,7 @@ impl Site {
     pub fn new(name: &str, root: &Path) -> anyhow::Result<Site> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(root)?)?;
-        let tls = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+        let tls = ClientConfig::builder_with_provider(Arc::new(shoal_common::tls::provider()));
         let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots);
         Ok(Site { name: name.to_owned(), tls: Arc::new(tls.with_no_client_auth()) })
     }

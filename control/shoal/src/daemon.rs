@@ -88,7 +88,7 @@ fn claim_host(arguments: &DaemonArguments) -> Result<Claim> {
         );
     }
     // Sets the process's default crypto provider, which some libraries look for.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = shoal_common::tls::provider().install_default();
     let group = sockets::group(&arguments.group)?;
     let access = arguments.tls.access()?;
     let lock = crate::roots::claim(&arguments.data_root, &arguments.exec_root, group)?;

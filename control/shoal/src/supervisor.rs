@@ -117,7 +117,7 @@ pub(crate) fn run(command: fn() -> clap::Command) -> Result<()> {
     repairs::leave_for_daemon(&arguments.exec_root);
     limits::forbid_core_dumps();
     // It fails only if there is a provider already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = shoal_common::tls::provider().install_default();
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {

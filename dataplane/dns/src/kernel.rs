@@ -61,7 +61,7 @@ pub struct ProgramLink {
 
 impl KernelAnswers {
     pub(crate) fn load() -> io::Result<KernelAnswers> {
-        let mut ebpf = shoal_objects::load(shoal_objects::NAMES).map_err(io::Error::other)?;
+        let mut ebpf = Ebpf::load(shoal_objects::NAMES).map_err(io::Error::other)?;
         let answers = program(&mut ebpf)?;
         shoal_common::without_signals(|| answers.load()).map_err(io::Error::other)?;
         let maps = KernelMaps {
@@ -104,7 +104,7 @@ impl KernelAnswers {
         link: Option<ProgramLink>,
     ) -> io::Result<KernelServer> {
         let mut maps = self.maps.lock();
-        if let Err(error) = maps.servers.insert(socket, networks, 0) {
+        if let Err(error) = maps.servers.insert(socket, &networks, 0) {
             // The container may have been on other networks.
             let _ = maps.servers.remove(socket);
             return Err(io::Error::other(error));
@@ -120,7 +120,7 @@ impl KernelAnswers {
 
     /// Ends all answers from other tables than the one with this number.
     pub(crate) fn set_table(&self, number: u64) {
-        if let Err(error) = self.maps.lock().table.set(0, number, 0) {
+        if let Err(error) = self.maps.lock().table.set(0, &number, 0) {
             tracing::error!(%error, "the kernel may give DNS answers from an earlier table");
         }
     }
@@ -145,7 +145,7 @@ impl KernelAnswers {
         maps.make_room(table);
         // An error says that the answer is there already, or that the name server has to continue
         // answering.
-        if maps.answers.insert(key, answer, BPF_NOEXIST).is_ok() {
+        if maps.answers.insert(&key, &answer, BPF_NOEXIST).is_ok() {
             maps.stored.push_back(key);
         }
     }

@@ -106,7 +106,9 @@ fn request(check: &HealthCheck, origin: &str) -> http::Result<Request<Empty<Byte
         .header(header::USER_AGENT, "shoal-health-check")
         .body(Empty::new())?;
     for (name, value) in &check.headers {
-        request.headers_mut().insert(name.parse::<HeaderName>()?, value.parse()?);
+        request
+            .headers_mut()
+            .insert(name.parse::<HeaderName>()?, crate::cores::headers::value(value)?);
     }
     // Traefik too takes it only from `hostname`.
     request.headers_mut().remove(header::HOST);

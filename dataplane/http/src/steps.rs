@@ -82,7 +82,7 @@ pub(crate) enum Step {
 impl Step {
     pub(crate) fn new(middleware: &Middleware) -> Result<Step, Unusable> {
         let edits = |pairs: Vec<(String, String)>| -> Result<Edits, Unusable> {
-            pairs.iter().map(|(name, value)| Ok((name.parse()?, value.parse()?))).collect()
+            pairs.iter().map(|(name, value)| Ok((name.parse()?, headers::value(value)?))).collect()
         };
         let names = |names: Vec<String>| names.iter().map(|n| n.parse()).collect::<Result<_, _>>();
         Ok(match middleware.clone() {

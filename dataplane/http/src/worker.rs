@@ -168,7 +168,8 @@ impl Worker {
     pub(crate) fn new(shared: &'static Shared, snapshot: Arc<Snapshot>) -> &'static Worker {
         Box::leak(Box::new(Worker {
             shared,
-            node: shared.hostname.parse().unwrap_or(HeaderValue::from_static("localhost")),
+            node: crate::cores::headers::value(&shared.hostname)
+                .unwrap_or(HeaderValue::from_static("localhost")),
             dialer: Dialer::new(shared),
             lines: Lines::new(shared.access_log.clone()),
             is_finishing: Cell::new(false),

@@ -181,7 +181,7 @@ fn write<K: Pod, V: Pod>(
     key: K,
     value: V,
 ) -> Result<bool, LbError> {
-    let is_new = map.insert(key, value, EXIST).is_err();
+    let is_new = map.insert(&key, &value, EXIST).is_err();
     if is_new {
         put(map, name, key, Some(value))?;
     }

@@ -13,7 +13,7 @@ use aya::programs::{
     SchedClassifier, TcAttachType,
     links::LinkOrder,
     loaded_programs,
-    tc::{NlOptions, TcAttachOptions},
+    tc::{NlOptions, TcAttach},
 };
 use rustix::{
     io::Errno,
@@ -107,16 +107,14 @@ fn arrive(hook: Hook, ifindex: u32, frame: &[u8]) -> io::Result<()> {
     // The program is detached when it is dropped.
     let mut program = redirecting(tag, ifindex)?;
     let before_others = match hook {
-        Hook::Tcx => TcAttachOptions::TcxOrder(LinkOrder::first()),
+        Hook::Tcx => TcAttach::Tcx { attach_type: TcAttachType::Egress, order: LinkOrder::first() },
         Hook::Clsact => {
             // This adds the qdisc. If that fails, attaching does, too.
             filter::probe("lo");
-            TcAttachOptions::Netlink(NlOptions::default())
+            TcAttach::Netlink { parent: TcAttachType::Egress.into(), options: NlOptions::default() }
         }
     };
-    program
-        .attach_with_options("lo", TcAttachType::Egress, before_others)
-        .map_err(io::Error::other)?;
+    program.attach(c"lo", before_others).map_err(io::Error::other)?;
     let socket = socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     send(&socket, tag, frame)
 }
@@ -171,7 +169,7 @@ mod tests {
                 assert_eq!(admitted, [false, true], "{hook:?}");
             }
             assert_eq!(sh("tc filter show dev lo egress"), "");
-            let links = SchedClassifier::query_tcx("lo", TcAttachType::Egress);
+            let links = SchedClassifier::query_tcx(c"lo", TcAttachType::Egress);
             assert_eq!(links.map_or(0, |(_, programs)| programs.len()), 0);
         });
         assert!(tried.is_some());

@@ -13,7 +13,7 @@ use crate::{
 use aya::programs::{
     CgroupAttachMode, Program, ProgramError, SchedClassifier, TcAttachType,
     links::{FdLink, LinkOrder},
-    tc::TcAttachOptions,
+    tc::TcAttach,
 };
 use std::{
     error::Error,
@@ -263,9 +263,10 @@ fn by_link(
     // Last in order: other programs on the interface, such as a firewall, see packets first.
     // The guard must come before the lane's program, which sends packets away.
     let order = if name == TO_CLUSTER { LinkOrder::first() } else { LinkOrder::default() };
-    let options = TcAttachOptions::TcxOrder(order);
+    let options = TcAttach::Tcx { attach_type: direction(name), order };
+    let ifindex = kernel::interface_index(ifname).map_err(|e| failed(Box::new(e)))?;
     let attached = program
-        .attach_with_options(ifname, direction(name), options)
+        .attach(ifindex, options)
         .and_then(|link| Ok(FdLink::try_from(program.take_link(link)?)));
     let link = match attached {
         Err(e) => return Err(failed(Box::new(e))),

@@ -55,7 +55,7 @@ impl CallCounter {
     /// When the kernel rejects a program.
     pub fn attach(cgroup: &Path) -> Result<CallCounter, LbError> {
         let cgroup = bpffs::open_cgroup(cgroup)?;
-        let mut ebpf = load_and_trim(crate::heap::loader(), shoal_objects::CALLS)?;
+        let mut ebpf = load_and_trim(aya::EbpfLoader::new(), shoal_objects::CALLS)?;
         let mut names = vec!["call_handshakes"];
         if has_set_retval() {
             names.extend(["call_rejected4", "call_rejected6"]);

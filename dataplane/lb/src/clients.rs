@@ -102,7 +102,7 @@ impl ClientMaps {
 
     fn set_written(&mut self, written: BTreeMap<ClientKey, u32>) -> Result<(), LbError> {
         let any = u32::from(!written.is_empty());
-        self.lists.set(HAS_CLIENT_RULES, any, 0).map_err(failed("write", LISTS))?;
+        self.lists.set(HAS_CLIENT_RULES, &any, 0).map_err(failed("write", LISTS))?;
         self.written = Some(written);
         Ok(())
     }
@@ -141,7 +141,7 @@ impl BanMap {
         let key = ClientKey::of_prefix(0, clients);
         let end = until.map(|until| BanEnd { until, bits: key.bits, pad: 0 });
         match end {
-            Some(end) => self.bans.insert(&key.to_trie(), end, 0),
+            Some(end) => self.bans.insert(&key.to_trie(), &end, 0),
             None => missing_is_fine(self.bans.remove(&key.to_trie())),
         }
         .map_err(failed("write", BANS))
@@ -152,7 +152,7 @@ impl BanMap {
     /// # Errors
     /// When that cannot be written.
     pub fn set_in_use(&mut self, in_use: bool) -> Result<(), LbError> {
-        self.lists.set(HAS_BANS, u32::from(in_use), 0).map_err(failed("write", LISTS))
+        self.lists.set(HAS_BANS, &u32::from(in_use), 0).map_err(failed("write", LISTS))
     }
 }
 

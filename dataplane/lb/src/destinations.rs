@@ -128,7 +128,7 @@ impl DestinationMaps {
     pub fn loosen(&mut self, table: &EgressTable) -> Result<(), LbError> {
         self.change(|maps, written| {
             for key in table.prefixes.iter().filter(|key| written.prefixes.insert(**key)) {
-                maps.prefixes.insert(&key.to_trie(), 1, 0).map_err(failed("write", PREFIXES))?;
+                maps.prefixes.insert(&key.to_trie(), &1, 0).map_err(failed("write", PREFIXES))?;
             }
             maps.follow_watches(table, &mut written.watches)?;
             let is_open = |policy: &Option<EgressPolicy>| policy.is_none_or(|p| p.watches != 0);
@@ -222,7 +222,7 @@ impl DestinationMaps {
         }
         for (service, _) in table.watched.iter().filter(|(id, on)| **on && watches.insert(**id)) {
             let begun =
-                self.watches.insert(service, Watch { since: now, ..Watch::default() }, NO_EXIST);
+                self.watches.insert(service, &Watch { since: now, ..Watch::default() }, NO_EXIST);
             existing_is_fine(begun).map_err(failed("write", WATCHES))?;
         }
         Ok(())

@@ -95,7 +95,7 @@ impl Events {
     }
 
     fn set(&mut self, settings: EventSettings) -> Result<(), LbError> {
-        self.settings.set(0, settings, 0).map_err(failed("write", "EVENT_SETTINGS"))
+        self.settings.set(0, &settings, 0).map_err(failed("write", "EVENT_SETTINGS"))
     }
 
     /// The next event, if there is one. Never waits.

@@ -13,7 +13,7 @@ use crate::{
 use aya::programs::{
     ProgramError, SchedClassifier, TcAttachType,
     links::Link as _,
-    tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcError, TcHandle, qdisc_add_clsact},
+    tc::{NlOptions, SchedClassifierLink, TcAttach, TcError, TcHandle, qdisc_add_clsact},
 };
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 use std::{fs, io, mem, os::fd::BorrowedFd, path::Path};
@@ -79,15 +79,16 @@ fn make(
     direction: TcAttachType,
     handle: TcHandle,
 ) -> Result<(), ProgramError> {
-    match qdisc_add_clsact(ifname) {
+    let ifindex = kernel::interface_index(ifname).map_err(TcError::IoError)?;
+    match qdisc_add_clsact(ifindex) {
         // There is a qdisc already, Shoal's or another program's. A qdisc of type ingress accepts
         // the filter, too.
         Err(e) if errno_of(&e) == Some(libc::EEXIST) => {}
         other => other?,
     }
     let options = NlOptions { priority: PRIORITY, handle, classid: None };
-    let options = TcAttachOptions::Netlink(options);
-    let filter = program.attach_with_options(ifname, direction, options)?;
+    let options = TcAttach::Netlink { parent: direction.into(), options };
+    let filter = program.attach(ifindex, options)?;
     keep(program.take_link(filter)?);
     Ok(())
 }
@@ -112,7 +113,7 @@ fn exchange(
     direction: TcAttachType,
     handle: TcHandle,
 ) -> Result<bool, ProgramError> {
-    let replaced = SchedClassifierLink::attached(ifname, direction, PRIORITY, handle, None)
+    let replaced = filter_at(ifname, direction, handle)
         .map_err(|e| ProgramError::from(TcError::IoError(e)))
         .and_then(|filter| program.attach_to_link(filter))
         .and_then(|filter| program.take_link(filter));
@@ -154,7 +155,16 @@ fn write(program: &mut SchedClassifier, record: &Path) -> Result<(), LbError> {
 
 /// A handle of a program's filter on an interface. Dropping it removes the filter.
 fn attached_filter(name: &str, ifname: &str) -> io::Result<SchedClassifierLink> {
-    SchedClassifierLink::attached(ifname, direction(name), PRIORITY, handle(name), None)
+    filter_at(ifname, direction(name), handle(name))
+}
+
+fn filter_at(
+    ifname: &str,
+    direction: TcAttachType,
+    handle: TcHandle,
+) -> io::Result<SchedClassifierLink> {
+    let ifindex = kernel::interface_index(ifname)?;
+    SchedClassifierLink::attached(ifindex, direction.into(), PRIORITY, handle, None)
 }
 
 fn handle(name: &str) -> TcHandle {
@@ -258,7 +268,7 @@ fn errno_of(error: &TcError) -> Option<i32> {
 
 /// Whether an interface can be given a clsact qdisc.
 pub(crate) fn probe(ifname: &str) -> Option<bool> {
-    match qdisc_add_clsact(ifname) {
+    match qdisc_add_clsact(kernel::interface_index(ifname).ok()?) {
         Ok(()) => Some(true),
         Err(e) => match errno_of(&e) {
             Some(libc::EEXIST) => Some(true),

@@ -171,7 +171,7 @@ pub(crate) fn set_timeouts(ebpf: &mut aya::Ebpf, settings: &FlowSettings) -> Res
     let map = ebpf.map_mut(name).ok_or(LbError::Missing { kind: "map", name })?;
     let mut map: aya::maps::Array<_, u64> = map.try_into().map_err(failed("use", name))?;
     for (index, timeout) in (0..).zip(settings.nanoseconds()) {
-        map.set(index, timeout, 0).map_err(failed("write", name))?;
+        map.set(index, &timeout, 0).map_err(failed("write", name))?;
     }
     Ok(())
 }

@@ -233,7 +233,7 @@ fn is_user_namespace(uid_map: &str) -> bool {
 
 /// Queries the programs on the loopback interface, which every namespace has.
 fn probe_tcx() -> Option<bool> {
-    match SchedClassifier::query_tcx("lo", TcAttachType::Ingress) {
+    match SchedClassifier::query_tcx(c"lo", TcAttachType::Ingress) {
         Ok(_) => Some(true),
         Err(aya::programs::ProgramError::SyscallError(e)) => match e.io_error.raw_os_error() {
             // The kernel does not know the attach type.

@@ -4,7 +4,7 @@ use crate::filter;
 use aya::programs::{
     ProgramError, SchedClassifier, TcAttachType,
     links::LinkOrder,
-    tc::{SchedClassifierLink, TcAttachOptions},
+    tc::{SchedClassifierLink, TcAttach},
 };
 
 const LOOPBACK: &str = "lo";
@@ -19,10 +19,8 @@ const LOOPBACK: &str = "lo";
 pub fn attach_to_loopback(
     program: &mut SchedClassifier,
 ) -> Result<Option<SchedClassifierLink>, ProgramError> {
-    let options = TcAttachOptions::TcxOrder(LinkOrder::default());
-    let link = program
-        .attach_with_options(LOOPBACK, TcAttachType::Egress, options)
-        .and_then(|link| program.take_link(link));
+    let options = TcAttach::Tcx { attach_type: TcAttachType::Egress, order: LinkOrder::default() };
+    let link = program.attach(c"lo", options).and_then(|link| program.take_link(link));
     match link {
         Ok(link) => Ok(Some(link)),
         Err(_) => filter::put_unrecorded(program, LOOPBACK, TcAttachType::Egress).map(|()| None),

@@ -264,7 +264,7 @@ impl Maps {
     pub(crate) fn clear_label_key(&mut self) -> Result<(), LbError> {
         let config = self.config.get(&0, 0).map_err(failed("read", "CONFIG"))?;
         let config = NodeConfig { label_key: 0, ..config };
-        self.config.set(0, config, 0).map_err(failed("write", "CONFIG"))
+        self.config.set(0, &config, 0).map_err(failed("write", "CONFIG"))
     }
 
     /// Reads all contents.
@@ -334,10 +334,10 @@ impl Maps {
     pub fn write(&mut self, change: &Change) -> Result<(), LbError> {
         match *change {
             Change::Config(value) => {
-                self.config.set(0, value, 0).map_err(failed("write", "CONFIG"))
+                self.config.set(0, &value, 0).map_err(failed("write", "CONFIG"))
             }
             Change::ControlVeth(ifindex) => {
-                self.control_veth.set(0, ifindex, 0).map_err(failed("write", "CONTROL_VETH"))
+                self.control_veth.set(0, &ifindex, 0).map_err(failed("write", "CONTROL_VETH"))
             }
             Change::PortTasks(key, ref value) => {
                 put(&mut self.port_tasks, "PORT_TASKS", key, value.as_deref().copied())
@@ -361,7 +361,7 @@ impl Maps {
                 put(&mut self.node_addresses, "NODE_ADDRESSES", key, there.then_some(1))
             }
             Change::Masquerade(value) => {
-                self.masquerade.set(0, value, 0).map_err(failed("write", "MASQUERADE"))
+                self.masquerade.set(0, &value, 0).map_err(failed("write", "MASQUERADE"))
             }
             Change::EgressInterface(key, value) => {
                 put(&mut self.egress_interfaces, "EGRESS_LINKS", key, value)
@@ -369,7 +369,7 @@ impl Maps {
             Change::Route((length, address), ifindex) => {
                 let key = lpm_trie::Key::new(length, address.0);
                 let written = match ifindex {
-                    Some(ifindex) => self.routes.insert(&key, ifindex, 0),
+                    Some(ifindex) => self.routes.insert(&key, &ifindex, 0),
                     None => missing_is_fine(self.routes.remove(&key)),
                 };
                 written.map_err(failed("write", "ROUTES"))
@@ -377,7 +377,7 @@ impl Maps {
             Change::Source((ifindex, (length, address)), source) => {
                 let key = lpm_trie::Key::new(u32::BITS + length, source_key(ifindex, &address));
                 let written = match source {
-                    Some(source) => self.sources.insert(&key, source, 0),
+                    Some(source) => self.sources.insert(&key, &source, 0),
                     None => missing_is_fine(self.sources.remove(&key)),
                 };
                 written.map_err(failed("write", "SOURCES"))
@@ -392,7 +392,7 @@ impl Maps {
             }
             Change::Traffic(key, true) => {
                 // The programs add the entry, too, at a task's first packet.
-                let made = zeros().and_then(|zeros| self.traffic.insert(key, zeros, NO_EXIST));
+                let made = zeros().and_then(|zeros| self.traffic.insert(&key, zeros, NO_EXIST));
                 existing_is_fine(made).map_err(failed("write", "TRAFFIC"))
             }
             Change::Traffic(key, false) => {
@@ -409,7 +409,7 @@ pub(crate) fn put<K: aya::Pod, V: aya::Pod>(
     value: Option<V>,
 ) -> Result<(), LbError> {
     match value {
-        Some(value) => map.insert(key, value, 0),
+        Some(value) => map.insert(&key, &value, 0),
         None => missing_is_fine(map.remove(&key)),
     }
     .map_err(failed("write", name))

@@ -133,12 +133,12 @@ impl PlainMaps {
         }
         for (length, bytes) in missing {
             self.subnets
-                .insert(&Key::new(length, bytes), 1, 0)
+                .insert(&Key::new(length, bytes), &1, 0)
                 .map_err(failed("write", SUBNETS))?;
         }
         if self.config.get(&0, 0).ok() != Some(config) {
             self.indexes.keys().for_each(|peer| self.set_open(*peer, false));
-            self.config.set(0, config, 0).map_err(failed("write", CONFIG))?;
+            self.config.set(0, &config, 0).map_err(failed("write", CONFIG))?;
         }
         Ok(())
     }
@@ -163,7 +163,7 @@ impl PlainMaps {
         }
         field!(self, index, overlay).store(overlay.to_bits().into(), SeqCst);
         if !self.indexes.contains_key(&peer) {
-            self.nodes.insert(Address::from(peer), index, 0).map_err(failed("write", NODES))?;
+            self.nodes.insert(&Address::from(peer), &index, 0).map_err(failed("write", NODES))?;
             self.indexes.insert(peer, index);
         }
         self.set_owned(index, sources.map(Address::from).collect())?;
@@ -241,7 +241,7 @@ impl PlainMaps {
         }
         for address in &wanted - &*present {
             let before = self.owners.lock().get(&address, 0);
-            self.owners.lock().insert(address, index, 0).map_err(failed("write", OWNERS))?;
+            self.owners.lock().insert(&address, &index, 0).map_err(failed("write", OWNERS))?;
             if let Ok(other) = before {
                 self.owned.entry(other).or_default().remove(&address);
             }

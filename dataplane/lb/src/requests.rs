@@ -74,7 +74,9 @@ impl RequestMaps {
             missing_is_fine(self.ports.remove(&key(gone))).map_err(failed("write", PORTS))?;
         }
         for (at, local) in wanted.iter().filter(|(at, local)| present.get(at) != Some(local)) {
-            self.ports.insert(key(at), Address::from(*local), 0).map_err(failed("write", PORTS))?;
+            self.ports
+                .insert(&key(at), &Address::from(*local), 0)
+                .map_err(failed("write", PORTS))?;
         }
         words(&mut self.filter, FILTER, &old_filter, &filter(wanted))?;
         self.written = Some(wanted.clone());
@@ -86,7 +88,7 @@ impl RequestMaps {
     /// # Errors
     /// When the kernel refuses.
     pub fn set_listener(&mut self, cookie: u64, listener: BorrowedFd<'_>) -> Result<(), LbError> {
-        self.listeners.insert(cookie, listener.as_raw_fd(), 0).map_err(failed("write", LISTENERS))
+        self.listeners.insert(&cookie, listener.as_raw_fd(), 0).map_err(failed("write", LISTENERS))
     }
 
     /// Names the cgroup whose sockets may open connections of which a policy allows only some requests.
@@ -94,7 +96,7 @@ impl RequestMaps {
     /// # Errors
     /// When the map cannot be written.
     pub fn set_proxy_cgroup(&mut self, id: u64) -> Result<(), LbError> {
-        self.cgroup.set(0, id, 0).map_err(failed("write", CGROUP))
+        self.cgroup.set(0, &id, 0).map_err(failed("write", CGROUP))
     }
 }
 

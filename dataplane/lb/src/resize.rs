@@ -88,7 +88,7 @@ impl Resize {
         let has_set_retval = u32::from(crate::host::has_set_retval());
         let has_mirror = u32::from(self.step != Step::Settled);
         let private = private_maps(&self.dir, self.replaces)?;
-        let mut loader = crate::heap::loader();
+        let mut loader = aya::EbpfLoader::new();
         loader.override_global("HAS_MIRROR", &has_mirror, true);
         loader.override_global("HAS_SET_RETVAL", &has_set_retval, true);
         loader.override_global("LAST_ATTEMPT", &last_attempt, true);

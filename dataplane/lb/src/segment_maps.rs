@@ -69,7 +69,7 @@ impl SegmentMaps {
             SegmentChange::Member(key, member) => {
                 let on_bridge = member.filter(|member| member.endpoint.flags & STATION != 0);
                 if on_bridge.is_some() {
-                    let made = self.floating.insert(key, FloatingAddresses::default(), NO_EXIST);
+                    let made = self.floating.insert(key, &FloatingAddresses::default(), NO_EXIST);
                     existing_is_fine(made).map_err(failed("write", FLOATING_ADDRESSES))?;
                 }
                 put(&mut self.members, "MEMBERS", *key, *member)?;

@@ -91,7 +91,7 @@ pub enum XdpPlace {
 impl XdpProgram {
     /// Loads the program with the maps pinned in the directory.
     pub(crate) fn open(dir: &Path) -> Result<XdpProgram, LbError> {
-        let mut loader = crate::heap::loader();
+        let mut loader = aya::EbpfLoader::new();
         for name in PINNED.into_iter().chain(SHARED) {
             loader.map_pin_path(name, dir.join(name));
         }
@@ -127,7 +127,7 @@ impl XdpProgram {
         };
         let address = uplink.address.map_or([0; 4], |address| address.octets());
         config
-            .set(0, XdpConfig { seed, address, mtu: uplink.mtu }, 0)
+            .set(0, &XdpConfig { seed, address, mtu: uplink.mtu }, 0)
             .map_err(failed("write", "XDP_CONFIG"))?;
         let ifname = &uplink.ifname;
         let pin = self.dir.join(pin_name(ifname));
@@ -144,15 +144,15 @@ impl XdpProgram {
         }
         unpin_link(&pin)?;
         let mut place = XdpPlace::Driver;
-        let attached = match uplink.device.then(|| program.attach(ifname, XdpMode::Driver)) {
+        let attached = match uplink.device.then(|| program.attach(index, XdpMode::Driver)) {
             Some(Ok(attached)) => Ok(attached),
             Some(Err(error)) => {
                 place = XdpPlace::Refused(Box::new(error));
-                program.attach(ifname, XdpMode::Skb)
+                program.attach(index, XdpMode::Skb)
             }
             None => {
                 place = XdpPlace::Software;
-                program.attach(ifname, XdpMode::Skb)
+                program.attach(index, XdpMode::Skb)
             }
         };
         let link = attached
@@ -175,7 +175,7 @@ impl XdpProgram {
         )?;
         let mut tasks: Array<_, XdpTask> = array(&mut self.ebpf, "XDP_TASKS")?;
         let mut set =
-            |key: u32, entry| tasks.set(key, entry, 0).map_err(failed("write", "XDP_TASKS"));
+            |key: u32, entry| tasks.set(key, &entry, 0).map_err(failed("write", "XDP_TASKS"));
         for key in old.tasks.keys().filter(|key| !new.tasks.contains_key(key)) {
             set(*key, XdpTask::default())?;
         }

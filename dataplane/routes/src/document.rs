@@ -75,7 +75,7 @@ mod tests {
             ("- ".repeat(20_000), "it is nested more than 64 deep"),
             (chain(500, "[*]"), "it is nested more than 64 deep"),
             (chain(500, "{<<: *}"), "it is nested more than 64 deep"),
-            (chain(12, "[*, *, *, *, *, *]"), "it has more than 250000 keys and values"),
+            (chain(12, "[*, *, *, *, *, *]"), "it has more than 1000000 keys, values and comments"),
             ("---\n".to_owned() + &"[".repeat(20_000), "it is nested more than 64 deep"),
         ] {
             assert_eq!(read_document(&text, false).unwrap_err().to_string(), words, "{text:.40}");

@@ -56,7 +56,9 @@ pub(crate) fn scheme(text: &str) -> Result<Scheme, String> {
 pub(crate) fn header_value(text: &str) -> Result<String, String> {
     let line = text.replace(['\r', '\n'], " ").trim().to_owned();
     // It is not quoted, since it may be a token.
-    HeaderValue::from_str(&line).map(|_| line).map_err(|_| "it has a control character".to_owned())
+    HeaderValue::from_bytes(line.as_bytes())
+        .map(|_| line)
+        .map_err(|_| "it has a control character".to_owned())
 }
 
 /// A path with its query, as the proxy can send it.
@@ -132,4 +134,13 @@ pub(crate) fn user(text: &str) -> Result<(String, String), String> {
 /// The entries of a list with commas or line breaks between them, without empty ones.
 pub(crate) fn entries(text: &str) -> impl Iterator<Item = &str> {
     text.split([',', '\n', '\r']).map(str::trim).filter(|entry| !entry.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_header_may_have_any_text_without_control_characters() {
+        assert_eq!(super::header_value("café\nolé").unwrap(), "café olé");
+        assert!(super::header_value("a\0b").is_err());
+    }
 }

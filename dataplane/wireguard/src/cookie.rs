@@ -7,11 +7,9 @@
 use crate::message::{COOKIE, COOKIE_LEN, INITIATION_LEN, Message, RESPONSE_LEN};
 use blake2::{
     Blake2s256, Blake2sMac, Digest as _,
-    digest::{Mac, consts::U16},
+    digest::{Mac as _, consts::U16},
 };
-use chacha20poly1305::{
-    AeadInPlace as _, KeyInit as _, XChaCha20Poly1305, XNonce, aead::generic_array::GenericArray,
-};
+use chacha20poly1305::{AeadInOut as _, KeyInit as _, Tag, XChaCha20Poly1305, XNonce};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use std::{
     collections::HashMap,
@@ -34,7 +32,7 @@ const MAX_SOURCES: usize = 4_096;
 type MacBytes = [u8; MAC_LEN];
 
 fn mac(key: &[u8], data: &[&[u8]]) -> MacBytes {
-    let mut mac = <Blake2sMac<U16> as Mac>::new_from_slice(key).expect("at most 32 bytes");
+    let mut mac = Blake2sMac::<U16>::new_from_slice(key).expect("at most 32 bytes");
     data.iter().for_each(|data| mac.update(data));
     mac.finalize().into_bytes().into()
 }
@@ -168,10 +166,10 @@ impl HandshakeLimiter {
 
     fn reply(&self, message: &[u8], mac1: &[u8], mut cookie: MacBytes) -> [u8; COOKIE_LEN] {
         let nonce: [u8; 24] = random();
-        let tag = self.cookie_cipher.encrypt_in_place_detached(
-            XNonce::from_slice(&nonce),
+        let tag = self.cookie_cipher.encrypt_inout_detached(
+            &XNonce::from(nonce),
             mac1,
-            &mut cookie,
+            cookie.as_mut_slice().into(),
         );
         let tag = tag.expect("a cookie is short");
         let mut reply = [0; COOKIE_LEN];
@@ -221,10 +219,15 @@ impl MacWriter {
     /// Keeps the cookie for the next messages. False if it does not answer the last message.
     pub(crate) fn handle_cookie(&mut self, message: &[u8; COOKIE_LEN], now: Instant) -> bool {
         let Some(mac1) = self.last_mac1 else { return false };
-        let (nonce, tag) =
-            (XNonce::from_slice(&message[8..32]), GenericArray::from_slice(&message[48..]));
+        let nonce = XNonce::from_fn(|at| message[8 + at]);
+        let tag = Tag::from_fn(|at| message[48 + at]);
         let mut cookie: MacBytes = std::array::from_fn(|at| message[32 + at]);
-        let opened = self.cookie_cipher.decrypt_in_place_detached(nonce, &mac1, &mut cookie, tag);
+        let opened = self.cookie_cipher.decrypt_inout_detached(
+            &nonce,
+            &mac1,
+            cookie.as_mut_slice().into(),
+            &tag,
+        );
         if opened.is_ok() {
             (self.cookie, self.last_mac1) = (Some((cookie, now)), None);
         }
@@ -247,9 +250,10 @@ mod tests {
         for test in all {
             let (cipher, mut text) =
                 (XChaCha20Poly1305::new_from_slice(&test.key).unwrap(), test.ct.to_vec());
-            let (nonce, tag) =
-                (XNonce::from_slice(&test.nonce), GenericArray::from_slice(&test.tag));
-            let opened = cipher.decrypt_in_place_detached(nonce, &test.aad, &mut text, tag);
+            let nonce = XNonce::try_from(&test.nonce[..]).unwrap();
+            let tag = Tag::try_from(&test.tag[..]).unwrap();
+            let opened =
+                cipher.decrypt_inout_detached(&nonce, &test.aad, text.as_mut_slice().into(), &tag);
             assert_eq!(opened.is_err(), test.result.must_fail(), "{test:?}");
             assert!(opened.is_err() || text == *test.pt, "{test:?}");
         }

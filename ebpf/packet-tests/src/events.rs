@@ -35,7 +35,7 @@ impl Tables {
     pub fn listen(&mut self) {
         let map = self.object.map_mut("EVENT_SETTINGS").expect("a map");
         let value = EventSettings { until: u64::MAX, one_in: 1, pad: 0 };
-        Array::try_from(map).and_then(|mut map| map.set(0, value, 0)).expect("EVENT_SETTINGS");
+        Array::try_from(map).and_then(|mut map| map.set(0, &value, 0)).expect("EVENT_SETTINGS");
     }
 
     /// Uses up every CPU's allowance of events for good.

@@ -202,7 +202,7 @@ impl Node {
         ];
         let mut node = Node::with_programs(Tables::reused(), &programs);
         let map = node.tables.object.map_mut("CONTROL_VETH").expect("a map");
-        Array::try_from(map).and_then(|mut map| map.set(0, node.b, 0)).expect("CONTROL_VETH");
+        Array::try_from(map).and_then(|mut map| map.set(0, &node.b, 0)).expect("CONTROL_VETH");
         node
     }
 
@@ -495,6 +495,7 @@ fn attach_at(
 ) -> Vec<SchedClassifierLink> {
     let program = tables.program(program);
     let attach = |interface: &&str| {
+        let interface = &std::ffi::CString::new(*interface).expect("a name");
         if SchedClassifier::query_tcx(interface, kind).is_err() {
             // Before Linux 6.6 programs are attached to a qdisc. Adding it fails if there is one;
             // without any, attaching fails.

@@ -1,8 +1,7 @@
 //! The compiled programs.
-use std::{fs, path::PathBuf, sync::LazyLock};
+use std::{fs, path::PathBuf};
 
 use aya::{Ebpf, EbpfLoader};
-use parking_lot::Mutex;
 
 /// Maps that are made smaller, so that many copies fit in memory and are quick to read completely.
 const SMALL: [&str; 12] = [
@@ -104,9 +103,7 @@ fn path(variable: &str, name: &str) -> PathBuf {
 }
 
 fn open(variable: &str, name: &str) -> Ebpf {
-    // Each new loader parses all types of the kernel.
-    static LOADER: LazyLock<Mutex<EbpfLoader<'static>>> = LazyLock::new(Mutex::default);
-    open_by(&mut LOADER.lock(), variable, name)
+    open_by(&mut EbpfLoader::new(), variable, name)
 }
 
 fn open_by(loader: &mut EbpfLoader<'_>, variable: &str, name: &str) -> Ebpf {

@@ -34,7 +34,7 @@ impl Tables {
         let mut vips = self.hash::<Address, Vip>("VIPS");
         let mut value = vips.get(&vip.into(), 0).expect("a VIP");
         (value.has_options, value.choice) = (1, choice);
-        vips.insert(Address::from(vip), value, 0).expect("VIPS");
+        vips.insert(&Address::from(vip), &value, 0).expect("VIPS");
         let Vip { service, network, count, .. } = value;
         for slot in 0..count {
             let key = BackendKey { service, network, group: slot / BACKEND_GROUP, pad: 0 };
@@ -44,7 +44,7 @@ impl Tables {
             };
             let backend = group[(slot % BACKEND_GROUP) as usize];
             let key = SlotKey { service, network, task: backend.task };
-            self.hash("SLOTS").insert(key, slot, 0).expect("SLOTS");
+            self.hash("SLOTS").insert(&key, &slot, 0).expect("SLOTS");
         }
     }
 
@@ -58,7 +58,7 @@ impl Tables {
         let mut cache: Array<_, CachedSocket> = Array::try_from(map).expect("SOCKET_CACHE");
         let other = CachedSocket { cookie: u64::MAX, claims: 1, ..CachedSocket::default() };
         for index in 0..MAX_CACHED_SOCKETS {
-            cache.set(index, other, 0).expect("SOCKET_CACHE");
+            cache.set(index, &other, 0).expect("SOCKET_CACHE");
         }
     }
 
@@ -81,7 +81,7 @@ impl Tables {
     /// When the map refuses.
     pub fn caller_of(&mut self, netns_cookie: u64, network: u64, task: u64, service: u64) {
         let key = CallerKey { netns_cookie, network };
-        self.hash("CALLERS").insert(key, Caller { task, service }, 0).expect("CALLERS");
+        self.hash("CALLERS").insert(&key, &Caller { task, service }, 0).expect("CALLERS");
     }
 
     /// Sets the service of an endpoint, and whether it has a policy.
@@ -93,11 +93,11 @@ impl Tables {
         let mut endpoints = self.hash::<Address, Endpoint>("ENDPOINTS");
         let mut value = endpoints.get(&address.into(), 0).expect("an endpoint");
         (value.service, value.has_policy) = (service, has_policy.into());
-        endpoints.insert(Address::from(address), value, 0).expect("ENDPOINTS");
+        endpoints.insert(&Address::from(address), &value, 0).expect("ENDPOINTS");
         let map = self.object.map_mut("CONFIG").expect("a map");
         let mut config: Array<_, NodeConfig> = Array::try_from(map).expect("CONFIG");
         let value = config.get(&0, 0).expect("CONFIG");
-        config.set(0, NodeConfig { has_policy: 1, ..value }, 0).expect("CONFIG");
+        config.set(0, &NodeConfig { has_policy: 1, ..value }, 0).expect("CONFIG");
     }
 
     /// Sets the overlay engine's secret for labels.
@@ -109,7 +109,7 @@ impl Tables {
         let map = self.object.map_mut("CONFIG").expect("a map");
         let mut config: Array<_, NodeConfig> = Array::try_from(map).expect("CONFIG");
         let value = config.get(&0, 0).expect("CONFIG");
-        config.set(0, NodeConfig { label_key: key, ..value }, 0).expect("CONFIG");
+        config.set(0, &NodeConfig { label_key: key, ..value }, 0).expect("CONFIG");
     }
 
     /// Gives a VIP the policy of a service.
@@ -121,7 +121,7 @@ impl Tables {
         let mut vips = self.hash::<Address, Vip>("VIPS");
         let value = vips.get(&vip.into(), 0).expect("a VIP");
         let value = Vip { policy: service, ..value };
-        vips.insert(Address::from(vip), value, 0).expect("VIPS");
+        vips.insert(&Address::from(vip), &value, 0).expect("VIPS");
     }
 
     /// Allows connections from a service's tasks to a service with a policy.
@@ -130,7 +130,7 @@ impl Tables {
     ///
     /// When the map refuses.
     pub fn allow(&mut self, service: u64, from: u64) {
-        self.hash("ALLOWED").insert(AllowedKey { service, from }, 1_u8, 0).expect("ALLOWED");
+        self.hash("ALLOWED").insert(&AllowedKey { service, from }, &1_u8, 0).expect("ALLOWED");
     }
 
     /// Changes a published TCP port.
@@ -143,6 +143,6 @@ impl Tables {
         let mut ports = self.hash::<PortKey, PublishedPort>("PORTS");
         let mut value = ports.get(&key, 0).expect("a port");
         change(&mut value);
-        ports.insert(key, value, 0).expect("PORTS");
+        ports.insert(&key, &value, 0).expect("PORTS");
     }
 }

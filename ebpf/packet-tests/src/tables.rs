@@ -108,7 +108,9 @@ impl Tables {
     }
 
     fn insert<K: Pod, V: Pod>(&mut self, name: &str, key: K, value: V) {
-        self.hash(name).insert(key, value, 0).unwrap_or_else(|error| panic!("map {name}: {error}"));
+        self.hash(name)
+            .insert(&key, &value, 0)
+            .unwrap_or_else(|error| panic!("map {name}: {error}"));
     }
 
     /// Sets the programs' settings for the node.
@@ -126,7 +128,7 @@ impl Tables {
             has_policy: 0,
             label_key: 0,
         };
-        Array::try_from(map).and_then(|mut map| map.set(0, value, 0)).expect("CONFIG");
+        Array::try_from(map).and_then(|mut map| map.set(0, &value, 0)).expect("CONFIG");
     }
 
     /// Adds a task's address; `ifindex` 0: on another node.
@@ -163,7 +165,7 @@ impl Tables {
         let mut endpoints = self.hash::<Address, Endpoint>("ENDPOINTS");
         let endpoint = endpoints.get(&address.into(), 0).expect("an endpoint");
         let value = Endpoint { flags: endpoint.flags | flag, ..endpoint };
-        endpoints.insert(Address::from(address), value, 0).expect("ENDPOINTS");
+        endpoints.insert(&Address::from(address), &value, 0).expect("ENDPOINTS");
     }
 
     /// Adds the /24 or /64 of an address as a network's subnet.
@@ -182,7 +184,7 @@ impl Tables {
         // The XDP program's object has no such map.
         let Some(map) = self.object.map_mut("ROUTES") else { return };
         let mut map: LpmTrie<_, [u8; 16], u32> = LpmTrie::try_from(map).expect("ROUTES");
-        map.insert(&key, value, 0).expect("ROUTES");
+        map.insert(&key, &value, 0).expect("ROUTES");
     }
 
     /// Sets the source address of the route to one address.
@@ -190,7 +192,7 @@ impl Tables {
         let key = lpm_trie::Key::new(32 + 128, source_key(ifindex, &destination.into()));
         let map = self.object.map_mut("SOURCES").expect("a map");
         let mut map: LpmTrie<_, [u8; 20], Address> = LpmTrie::try_from(map).expect("SOURCES");
-        map.insert(&key, Address::from(source), 0).expect("SOURCES");
+        map.insert(&key, &Address::from(source), 0).expect("SOURCES");
     }
 
     /// Declares that an interface has a route to only one address of that address's family.
@@ -200,7 +202,7 @@ impl Tables {
         let all = lpm_trie::Key::new(32, source_key(index, &Address::NONE));
         let map = self.object.map_mut("SOURCES").expect("a map");
         let mut map: LpmTrie<_, [u8; 20], Address> = LpmTrie::try_from(map).expect("SOURCES");
-        map.insert(&all, Address::NONE, 0).expect("SOURCES");
+        map.insert(&all, &Address::NONE, 0).expect("SOURCES");
         self.change_masquerade(|value| value.stubs |= stub_bit(ifindex, reached.is_ipv6()));
     }
 
@@ -217,7 +219,7 @@ impl Tables {
         let mut map = Array::try_from(map).expect("MASQUERADE");
         let mut value = map.get(&0, 0).expect("MASQUERADE");
         change(&mut value);
-        map.set(0, value, 0).expect("MASQUERADE");
+        map.set(0, &value, 0).expect("MASQUERADE");
     }
 
     /// Adds an egress interface with the node's address.
@@ -259,7 +261,7 @@ impl Tables {
         let map = self.object.map_mut("VIP_FILTER").expect("a map");
         let mut filter: Array<_, u64> = Array::try_from(map).expect("VIP_FILTER");
         let before = filter.get(&word, 0).expect("VIP_FILTER");
-        filter.set(word, before | 1 << bit, 0).expect("VIP_FILTER");
+        filter.set(word, &(before | 1 << bit), 0).expect("VIP_FILTER");
         self.insert("VIPS", Address::from(vip), value);
     }
 
@@ -294,7 +296,7 @@ impl Tables {
     fn set_attempt(&mut self, key: FlowKey, attempt: Attempt) {
         let map = self.object.map_mut("ATTEMPTS").expect("a map");
         let mut map = Array::try_from(map).expect("ATTEMPTS");
-        map.set(attempt_index(&key), AttemptEntry { key, attempt }, 0).expect("ATTEMPTS");
+        map.set(attempt_index(&key), &AttemptEntry { key, attempt }, 0).expect("ATTEMPTS");
     }
 
     /// The flow of TCP packets between two addresses.
@@ -332,7 +334,7 @@ impl Tables {
         let all: Vec<_> = flows.iter().map(|entry| entry.expect("an entry")).collect();
         for (key, mut flow) in all {
             flow.seen = flow.seen.saturating_sub(age);
-            flows.insert(key, flow, 0).expect("room for what was there");
+            flows.insert(&key, &flow, 0).expect("room for what was there");
         }
     }
 
@@ -340,7 +342,7 @@ impl Tables {
     pub fn timeout(&mut self, state: ConnectionState, seconds: u64) {
         let map = self.object.map_mut("FLOW_TIMEOUTS").expect("a map");
         let mut map: Array<_, u64> = Array::try_from(map).expect("FLOW_TIMEOUTS");
-        map.set(state as u32, seconds * 1_000_000_000, 0).expect("FLOW_TIMEOUTS");
+        map.set(state as u32, &(seconds * 1_000_000_000), 0).expect("FLOW_TIMEOUTS");
     }
 
     /// Ejects a backend's port; `until` in monotonic time, ns.
@@ -354,7 +356,7 @@ impl Tables {
         );
         let map = self.object.map_mut("EJECTED_UNTIL").expect("a map");
         Array::try_from(map)
-            .and_then(|mut map| map.set(0, u64::MAX / 2, 0))
+            .and_then(|mut map| map.set(0, &(u64::MAX / 2), 0))
             .expect("EJECTED_UNTIL");
     }
 
@@ -417,7 +419,7 @@ impl Tables {
     pub fn cache_caller(&mut self, key: &CallerKey, entry: CachedCaller) {
         let map = self.object.map_mut("CALLER_CACHE").expect("a map");
         let mut map = Array::try_from(map).expect("CALLER_CACHE");
-        map.set(caller_cache_index(key), entry, 0).expect("CALLER_CACHE");
+        map.set(caller_cache_index(key), &entry, 0).expect("CALLER_CACHE");
     }
 
     /// One of the node's own addresses.
@@ -505,7 +507,7 @@ impl Tables {
     /// Adds counters for a task, at zero.
     pub fn insert_stats(&mut self, task: u64) {
         let value = CountedTask { task, stats: BackendStats::default() };
-        self.counted().set(index(task), value, 0).expect("BACKEND_STATS");
+        self.counted().set(index(task), &value, 0).expect("BACKEND_STATS");
     }
 
     fn counted(&mut self) -> Array<&mut MapData, CountedTask> {
@@ -527,7 +529,7 @@ impl Tables {
     pub fn change_stats(&mut self, task: u64, change: impl FnOnce(&mut BackendStats)) {
         let mut stats = self.stats(task).expect("counters");
         change(&mut stats);
-        self.counted().set(index(task), CountedTask { task, stats }, 0).expect("BACKEND_STATS");
+        self.counted().set(index(task), &CountedTask { task, stats }, 0).expect("BACKEND_STATS");
     }
 
     /// A task's packets, over all CPUs.

@@ -1,4 +1,4 @@
-//! Verifying the certificates of servers where rustls has no verifier for it.
+//! The cryptography for TLS, and verifying the certificates of servers where rustls has no verifier.
 use rustls::{
     DigitallySignedStruct, Error, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -6,6 +6,12 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use std::sync::Arc;
+
+/// The cryptography of every TLS connection.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but Shoal needs it anyway")]
+pub fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 /// The methods of a rustls `ServerCertVerifier` that check signatures. They use the algorithms of
 /// its field `provider`.

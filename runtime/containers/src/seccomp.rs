@@ -155,7 +155,7 @@ pub(crate) fn profile(capabilities: &BTreeSet<String>) -> Value {
         }));
     }
     if !admin {
-        // libcontainer 0.7 reads the mask from `valueTwo` and the expected result from `value`; the
+        // libcontainer reads the mask from `valueTwo` and the expected result from `value`; the
         // OCI specification has them the other way round. With the wrong order, every fork would
         // fail.
         rules.push(json!({
@@ -176,7 +176,7 @@ pub(crate) fn profile(capabilities: &BTreeSet<String>) -> Value {
     })
 }
 
-/// Converts a filter of the OCI configuration for libcontainer 0.7, which swaps the two values (see
+/// Converts a filter of the OCI configuration for libcontainer, which swaps the two values (see
 /// above).
 pub(crate) fn for_libcontainer(mut filter: Value) -> Value {
     for rule in filter["syscalls"].as_array_mut().into_iter().flatten() {

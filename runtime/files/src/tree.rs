@@ -1,4 +1,5 @@
 //! The list of a file or directory.
+use digest_io::IoWrapper;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::{
@@ -106,7 +107,7 @@ pub(crate) fn on_disk(source: &Path, path: &str) -> PathBuf {
 }
 
 pub(crate) fn file_content(mut file: impl Read) -> io::Result<Content> {
-    let mut hasher = Sha256::new();
+    let mut hasher = IoWrapper(Sha256::new());
     let size = io::copy(&mut file, &mut hasher)?;
-    Ok(Content::File { size, digest: hex::encode(hasher.finalize()) })
+    Ok(Content::File { size, digest: hex::encode(hasher.0.finalize()) })
 }

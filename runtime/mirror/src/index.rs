@@ -101,22 +101,22 @@ pub fn inventory(
     reader.pass(Pass::Last, &mut |_| go_on())?;
     let mut bytes = Vec::new();
     if let Content::Directory(entries) = reader.known.content {
-        encode(entries, &mut bytes).map_err(io::Error::other)?;
+        encode(entries, &mut bytes)?;
     }
     Ok(bytes)
 }
 
-fn encode(entries: Entries, out: &mut Vec<u8>) -> postcard::Result<()> {
+fn encode(entries: Entries, out: &mut Vec<u8>) -> io::Result<()> {
     for (name, known) in entries {
         let (listed, inner) = match known.content {
             Content::Directory(inner) => (Listed::Directory(name), Some(inner)),
             Content::Pieces(pieces) => (Listed::File(name, pieces), None),
             Content::Other => (Listed::Other(name), None),
         };
-        postcard::to_io(&listed, &mut *out)?;
+        postcard::to_extend(&listed, out).map_err(io::Error::other)?;
         inner.map_or(Ok(()), |inner| encode(inner, out))?;
     }
-    postcard::to_io(&Listed::End, out).map(drop)
+    postcard::to_extend(&Listed::End, out).map_err(io::Error::other)
 }
 
 pub(crate) fn decode(bytes: &mut &[u8], depth: usize) -> io::Result<Content> {

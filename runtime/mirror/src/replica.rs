@@ -164,8 +164,8 @@ impl Replica {
     pub fn begin<'a>(&'a self, digests: &'a [Digests]) -> io::Result<Intake<'a>> {
         self.settle()?;
         fs::create_dir(self.journal())?;
-        postcard::to_io(digests, File::create(self.journal().join(DIGESTS))?)
-            .map_err(io::Error::other)?;
+        let encoded = postcard::to_vec(digests).map_err(io::Error::other)?;
+        fs::write(self.journal().join(DIGESTS), encoded)?;
         let is_first = !self.directory.join(NOTE).try_exists()?;
         Ok(Intake { replica: self, digests, is_first, pass: None, passes: 0, bytes: 0 })
     }

@@ -165,5 +165,5 @@ impl Salvaged {
 }
 
 fn push(step: &Step<'_>, batch: &mut Vec<u8>) -> io::Result<()> {
-    postcard::to_io(step, batch).map(drop).map_err(io::Error::other)
+    postcard::to_extend(step, batch).map_err(io::Error::other)
 }

@@ -121,7 +121,7 @@ struct Batches<'a> {
 
 impl Batches<'_> {
     fn push(&mut self, step: &Step<'_>) -> io::Result<()> {
-        postcard::to_io(step, &mut self.batch).map(drop).map_err(io::Error::other)
+        postcard::to_extend(step, &mut self.batch).map_err(io::Error::other)
     }
 
     fn flush_if_due(&mut self) -> io::Result<()> {

@@ -2,7 +2,7 @@ pub(crate) mod rounds;
 mod salvage;
 
 use crate::{Digests, Pass, Receiver, Sender, disk_usage, inventory, step::Step};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use rustix::fs::{CWD, FallocateFlags, FileType, Mode, fallocate, mknodat};
 use std::{
     fs::{self, File, Permissions},
@@ -174,8 +174,7 @@ fn steps_that_lead_out_or_have_a_wrong_digest_are_refused() {
         vec![Step::Link { name: b"x", first: b"up/secret" }],
         vec![Step::Open { name: b"x", is_new: true }, wrong, Step::Reached(0)],
     ] {
-        let batch =
-            Vec::from_iter(steps.iter().flat_map(|step| postcard::to_stdvec(step).unwrap()));
+        let batch = Vec::from_iter(steps.iter().flat_map(|step| postcard::to_vec(step).unwrap()));
         assert!(ends(&pair.original, &pair.copy).1.apply(&batch).is_err(), "{batch:?}");
     }
     let mut random = StdRng::seed_from_u64(1);

@@ -179,7 +179,7 @@ mod tests {
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         server.set_nonblocking(true).unwrap();
         let address = server.local_addr().unwrap();
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = shoal_common::tls::provider().install_default();
         let registry = Endpoint {
             registry: address.to_string(),
             base: format!("https://{address}/").parse().unwrap(),

@@ -104,7 +104,7 @@ impl TestRegistry {
         const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
         // The client uses the process's default provider. Installing a second one fails, and is not
         // needed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = shoal_common::tls::provider().install_default();
         let client = Client::builder().no_proxy().danger_accept_invalid_certs(true).build()?;
         let (name, tag) = image.split_once(':').unwrap_or((image, "latest"));
         let scheme = if self.options.tls.is_some() { "https" } else { "http" };

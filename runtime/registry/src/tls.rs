@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
@@ -17,7 +17,7 @@ use crate::certificates::Certificates;
 
 /// The configuration for a registry. `check` is whether its certificate is verified.
 pub(crate) fn config(certificates: Certificates, check: bool) -> Result<ClientConfig, Error> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(shoal_common::tls::provider());
     let verifier: Arc<dyn ServerCertVerifier> = match check {
         true => Arc::new(Verifier::new(&certificates, &provider)?),
         false => Arc::new(AnyServer { provider: provider.clone() }),

@@ -13,5 +13,5 @@ pub(crate) fn read(target: &str) -> Vec<Vec<u8>> {
 #[cfg(feature = "guided")]
 pub(crate) fn packed(inputs: &[Vec<u8>]) -> Vec<u8> {
     const LEVEL: i32 = 19;
-    zstd::bulk::compress(&postcard::to_stdvec(inputs).unwrap(), LEVEL).unwrap()
+    zstd::bulk::compress(&postcard::to_vec(inputs).unwrap(), LEVEL).unwrap()
 }

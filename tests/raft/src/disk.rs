@@ -6,8 +6,8 @@
 //! they are used.
 
 use parking_lot::{Mutex, MutexGuard};
-use rand::{Rng as _, rngs::SmallRng};
-use redb::{StorageBackend, backends::FileBackend};
+use rand::{RngExt as _, rngs::SmallRng};
+use redb::{BackendError, StorageBackend, backends::FileBackend};
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -199,17 +199,17 @@ impl Opened {
 }
 
 impl StorageBackend for Opened {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.inner.read(offset, out)
     }
 
     /// A file that grows counts as flushed. A truncated part is restored if the power fails before
     /// the next flush.
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let mut state = self.disk.operation()?;
         let unflushed = &mut state.unflushed[self.number];
         let present = self.inner.len()?;
@@ -220,13 +220,13 @@ impl StorageBackend for Opened {
         self.inner.set_len(length)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut state = self.disk.operation()?;
         state.unflushed[self.number] = Unflushed::default();
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.disk.operation()?;
         let unflushed = &mut state.unflushed[self.number];
         self.remember(unflushed, offset, offset + data.len() as u64)?;

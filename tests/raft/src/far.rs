@@ -4,7 +4,7 @@
 //! turmoil's own latency cannot show this: its connections cost half a round trip, and it sends
 //! nothing again. So a call waits here before and after its way over turmoil's network.
 
-use rand::{Rng as _, rngs::SmallRng};
+use rand::{RngExt as _, rngs::SmallRng};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use crate::{plan::Kind, run::Run, shared::manager_name, wire::Order};
 use rand::{
-    Rng as _,
+    RngExt as _,
     seq::{IndexedRandom as _, SliceRandom as _},
 };
 use std::time::Duration;

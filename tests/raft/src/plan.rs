@@ -1,6 +1,6 @@
 //! The parameters of a run, derived from its seed.
 
-use rand::{Rng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, rngs::SmallRng, seq::IndexedRandom as _};
 use std::time::Duration;
 
 /// A kind of fault.

@@ -14,7 +14,7 @@ use crate::{
     shared::{Shared, client_name, manager_name},
     wire::Order,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
 use shoal_store::{bugs::Bug, environment};
 use std::{

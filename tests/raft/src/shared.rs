@@ -6,7 +6,7 @@ use crate::{
     history::{History, Rule},
     wire::Order,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use redb::{StorageBackend, backends::FileBackend};
 use shoal_store::{
     Store,

@@ -75,7 +75,7 @@ pub(crate) enum Failure {
 }
 
 pub(crate) async fn send(stream: &mut TcpStream, message: &impl Serialize) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(message).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(message).map_err(io::Error::other)?;
     let mut frame = u32::try_from(bytes.len()).map_err(io::Error::other)?.to_be_bytes().to_vec();
     frame.extend_from_slice(&bytes);
     stream.write_all(&frame).await

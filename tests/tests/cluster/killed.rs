@@ -6,7 +6,7 @@ use crate::{
     fixture::{Scene, cluster},
     traces::{traces, wait_until_gone},
 };
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use shoal_common::effort::short_or_long;
 use shoal_tests::patiently;
 use std::{

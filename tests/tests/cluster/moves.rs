@@ -5,7 +5,7 @@ use crate::{
     managers::whole,
     status::advised,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use shoal_common::effort::short_or_long;
 use shoal_tests::{Cluster, Postgres, patiently, provided};
 use std::{

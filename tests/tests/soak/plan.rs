@@ -5,7 +5,7 @@ use crate::{
     world::{NODES, World},
 };
 use anyhow::ensure;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use std::{ops::Range, thread, time::Duration};
 
 const ACTIONS_PER_ROUND: usize = 3;

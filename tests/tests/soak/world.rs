@@ -6,7 +6,10 @@ use crate::{
     workload::Wanted,
 };
 use anyhow::{Context as _, ensure};
-use parking_lot::{MappedRwLockReadGuard, Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use parking_lot::{
+    MappedRecursiveRwLockReadGuard, Mutex, MutexGuard, RecursiveRwLock, RecursiveRwLockReadGuard,
+    RwLock,
+};
 use serde_json::Value;
 use shoal_tests::{Access, Cluster, Node, Outcome, Response, engine_api, shoal, wait_for};
 use std::{
@@ -25,7 +28,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(150);
 
 pub(crate) struct World {
     /// Only a boot writes it, so nobody may hold it while waiting for another node.
-    pub(crate) cluster: RwLock<Cluster>,
+    pub(crate) cluster: RecursiveRwLock<Cluster>,
     pub(crate) history: Recorder,
     pub(crate) wanted: Mutex<Wanted>,
     pub(crate) directory: PathBuf,
@@ -72,7 +75,7 @@ impl World {
             directory: cluster.directory().to_owned(),
             wire: crate::clients::wire::open(&cluster)?,
             last_message: Mutex::default(),
-            cluster: RwLock::new(cluster),
+            cluster: RecursiveRwLock::new(cluster),
             history: Recorder::start(),
             wanted: Mutex::new(Wanted::at_first()),
             installed: Mutex::new(vec![program.clone(); NODES]),
@@ -84,12 +87,12 @@ impl World {
         })
     }
 
-    pub(crate) fn cluster(&self) -> RwLockReadGuard<'_, Cluster> {
-        self.cluster.read_recursive()
+    pub(crate) fn cluster(&self) -> RecursiveRwLockReadGuard<'_, Cluster> {
+        self.cluster.read()
     }
 
-    pub(crate) fn node(&self, node: usize) -> MappedRwLockReadGuard<'_, Node> {
-        RwLockReadGuard::map(self.cluster(), |cluster| cluster.node(node))
+    pub(crate) fn node(&self, node: usize) -> MappedRecursiveRwLockReadGuard<'_, Node> {
+        RecursiveRwLockReadGuard::map(self.cluster(), |cluster| cluster.node(node))
     }
 
     /// Keeps other steps from a host's daemon, disk and link. Several are claimed in rising order.

@@ -58,7 +58,8 @@ impl Client {
         for (name, value) in settings.get("HttpHeaders").as_object().into_iter().flatten() {
             let invalid = |e| CliError::io(format!("HTTP header {name:?} in config.json"), e);
             let value = value.as_str().unwrap_or_default();
-            let value = HeaderValue::from_str(value).map_err(|e| invalid(e.to_string()))?;
+            let value =
+                HeaderValue::from_bytes(value.as_bytes()).map_err(|e| invalid(e.to_string()))?;
             let name: Result<HeaderName, _> = name.parse();
             headers.insert(name.map_err(|e| invalid(e.to_string()))?, value);
         }

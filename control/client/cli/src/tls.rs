@@ -2,7 +2,6 @@
 use crate::contexts::CertificateFiles;
 use rustls::{
     ClientConfig, Error, RootCertStore,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 use shoal_common::tls::AnyServer;
@@ -17,7 +16,7 @@ pub(crate) const FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
 /// # Errors
 /// If a certificate or key is not in PEM, or if the key is not the certificate's.
 pub(crate) fn config(files: &CertificateFiles, verify: bool) -> Result<ClientConfig, String> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(shoal_common::tls::provider());
     let text = |e: Error| e.to_string();
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let builder = builder.with_safe_default_protocol_versions().map_err(text)?;

@@ -56,14 +56,17 @@ fn check_aliases(text: &str) -> Result<(), String> {
     // Syntax errors are reported when the file is read.
     for (event, _) in Parser::new_from_str(text).map_while(Result::ok) {
         match event {
-            Event::Scalar(..) => nodes += 1,
+            Event::Scalar { .. } => nodes += 1,
             // Any other anchor is on a scalar.
-            Event::Alias(anchor) => nodes += sizes.get(&anchor).copied().unwrap_or(1),
-            Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
+            Event::Alias { anchor_id: anchor, .. } => {
+                nodes += sizes.get(&anchor).copied().unwrap_or(1)
+            }
+            Event::SequenceStart { anchor_id: anchor, .. }
+            | Event::MappingStart { anchor_id: anchor, .. } => {
                 open.push(Collection { anchor, nodes_before: nodes });
                 nodes += 1;
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 sizes.extend(open.pop().map(|ended| (ended.anchor, nodes - ended.nodes_before)));
             }
             _ => {}

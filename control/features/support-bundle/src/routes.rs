@@ -171,7 +171,7 @@ fn response(Bundle { bytes, mut warnings }: Bundle) -> Response {
     }
     let mut response = ([(CONTENT_TYPE, "application/gzip")], bytes).into_response();
     for warning in warnings {
-        if let Ok(value) = HeaderValue::from_str(&format!("WARNING: {warning}")) {
+        if let Ok(value) = HeaderValue::from_bytes(format!("WARNING: {warning}").as_bytes()) {
             response.headers_mut().append("shoal-warning", value);
         }
     }

@@ -21,7 +21,12 @@ pub(crate) const USUAL_SPAN: i64 = SKEW + LIFE;
 pub(crate) fn create(now: i64) -> Result<KeyedChain, rcgen::Error> {
     // Browsers refuse two roots with one name, and a user may trust several clusters.
     let name = format!("Shoal HTTP CA {:08x}", rand::random::<u32>());
-    root(&name, &Zeroizing::new(KeyPair::generate()?), now - SKEW, now + ROOT_LIFE)
+    root(
+        &name,
+        &Zeroizing::new(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?),
+        now - SKEW,
+        now + ROOT_LIFE,
+    )
 }
 
 /// The root with dates that include `now`, if a wrong clock has given it others. Its name and key stay,
@@ -69,7 +74,7 @@ pub(crate) fn sign(
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        let key = Zeroizing::new(KeyPair::generate()?);
+        let key = Zeroizing::new(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?);
         Ok((params.signed_by(&*key, &issuer)?.pem(), Zeroizing::new(key.serialize_pem())))
     };
     let (chain, key) = make().map_err(|error: rcgen::Error| format!("cannot sign: {error}"))?;
@@ -107,7 +112,7 @@ mod tests {
         let leaf = der(&leaf.pem);
         let leaf = ParsedCertificate::try_from(&leaf).unwrap();
         let time = UnixTime::since_unix_epoch(Duration::from_secs(now.unsigned_abs()));
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = shoal_common::tls::provider().signature_verification_algorithms;
         verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], time, algorithms.all).is_ok()
     }
 

@@ -154,7 +154,8 @@ async fn begin(
     record: &Managed,
 ) -> Result<(Order, Key), Setback> {
     proofs::withdraw(store, &need.key).await;
-    let pair = KeyPair::generate().map_err(|error| format!("cannot make a key: {error}"))?;
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .map_err(|error| format!("cannot make a key: {error}"))?;
     let key = Key(Zeroizing::new(pair).serialize_pem().into());
     let identifier =
         |name: &String| name.parse().map_or_else(|_| Identifier::Dns(name.clone()), Identifier::Ip);

@@ -202,7 +202,7 @@ fn alpn_certificate(name: &str, digest: &[u8]) -> Result<KeyedChain, rcgen::Erro
     let mut params = authority::parameters(&[name.to_owned()], now() - DAY, now() + 7 * DAY)?;
     params.distinguished_name.push(DnType::CommonName, "ACME challenge");
     params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest)];
-    let key = Zeroizing::new(KeyPair::generate()?);
+    let key = Zeroizing::new(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?);
     Ok(KeyedChain { chain: params.self_signed(&*key)?.pem(), key: key.serialize_pem().into() })
 }
 

@@ -20,7 +20,7 @@ use crate::{
 };
 use parking_lot::{Mutex, MutexGuard};
 use redb::{
-    Database, DatabaseError, ReadableDatabase, StorageBackend, TableDefinition,
+    Database, DatabaseError, ReadableDatabase, ReadableTable as _, StorageBackend, TableDefinition,
     backends::FileBackend,
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -119,9 +119,8 @@ impl Disk {
             .mode(0o600)
             .open(&path)
             .map_err(at("open", &path))?;
-        let opened = FileBackend::new(file).and_then(|file| {
-            Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(wrap(file))
-        });
+        let file = wrap(FileBackend::new(file));
+        let opened = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(file);
         let database = opened.map_err(|error| match error {
             DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => {
                 StoreError::InUse { dir: dir.to_owned() }

@@ -9,7 +9,7 @@ use crate::{
     error::DiskError,
     types::{Entry, LogId, Vote},
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use redb::backends::FileBackend;
 use shoal_common::spawn_blocking;
 use std::{

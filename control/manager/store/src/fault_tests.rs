@@ -3,8 +3,8 @@
 use crate::{
     KeyError, Keys, NoTransport, Store, StoreConfig, StoreError, UnlockKey, disk::Disk, tests::put,
 };
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
-use redb::{StorageBackend, backends::FileBackend};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use redb::{BackendError, StorageBackend, backends::FileBackend};
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use shoal_common::chain;
 use shoal_common::effort::short_or_long;
@@ -127,15 +127,15 @@ impl Faulty {
 }
 
 impl StorageBackend for Faulty {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.file.set_len(len)?;
         self.record(|image, writes| {
             image.resize(len as usize, 0);
@@ -144,9 +144,9 @@ impl StorageBackend for Faulty {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         if self.plan.no_sync.load(Ordering::SeqCst) {
-            return Err(io::Error::from_raw_os_error(5)); // EIO
+            return Err(io::Error::from_raw_os_error(5).into()); // EIO
         }
         self.record(|image, writes| {
             for (offset, data) in writes.drain(..) {
@@ -156,9 +156,9 @@ impl StorageBackend for Faulty {
         self.file.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if self.plan.no_write.load(Ordering::SeqCst) {
-            return Err(io::Error::from_raw_os_error(28)); // ENOSPC
+            return Err(io::Error::from_raw_os_error(28).into()); // ENOSPC
         }
         self.record(|_, writes| writes.push((offset, data.to_vec())));
         self.file.write(offset, data)

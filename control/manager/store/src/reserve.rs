@@ -63,28 +63,28 @@ pub(crate) struct CoveredFile<B> {
 }
 
 impl<B: StorageBackend> StorageBackend for CoveredFile<B> {
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.reserve.cover(|| self.file.write(offset, data))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.reserve.cover(|| Ok(self.file.write(offset, data)?))?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.reserve.cover(|| self.file.set_len(len))
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.reserve.cover(|| Ok(self.file.set_len(len)?))?)
     }
 
     /// Never repeated: after a failed flush the kernel may have dropped the data.
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

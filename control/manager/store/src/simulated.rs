@@ -7,8 +7,8 @@ use crate::{
     types::{Entry, LogId, Vote},
 };
 use openraft::EntryPayload;
-use redb::{StorageBackend, backends::FileBackend};
-use std::{cell::RefCell, io, path::Path, rc::Rc, sync::Weak, time::Duration};
+use redb::{BackendError, StorageBackend, backends::FileBackend};
+use std::{cell::RefCell, path::Path, rc::Rc, sync::Weak, time::Duration};
 
 /// An entry's origin and content.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -183,23 +183,23 @@ pub(crate) fn file(dir: &Path, file: FileBackend) -> Medium {
 pub(crate) struct Medium(Box<dyn StorageBackend>);
 
 impl StorageBackend for Medium {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.0.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.0.write(offset, data)
     }
 }

@@ -47,7 +47,7 @@ impl Snapshots {
     ) -> Result<String, DiskError> {
         let name = format!("{PREFIX}{:016x}", rand::random::<u64>());
         let path = self.dir.join(&name);
-        let description = postcard::to_stdvec(meta)
+        let description = postcard::to_vec(meta)
             .map_err(|e| DiskError::Format { what: "snapshot", source: e.into() })?;
         let written = Reserve::of(&self.dir).cover(|| {
             let written = self.write_file(&path, &name, &description, data, vault);

@@ -64,8 +64,7 @@ impl WriteAheadLog {
         wrap: impl FnOnce(FileBackend) -> B,
     ) -> io::Result<WriteAheadLog> {
         let file = File::options().read(true).write(true).open(path)?;
-        let file = FileBackend::new(file).map_err(|e| io::Error::other(e.to_string()))?;
-        let file = Box::new(wrap(file));
+        let file = Box::new(wrap(FileBackend::new(file)));
         // The file is created with this size and never changes it.
         if file.len()? != SIZE as u64 {
             return Err(damaged());
@@ -101,7 +100,7 @@ impl WriteAheadLog {
         let written = self.file.write(self.end as u64, &batch);
         if let Err(error) = written.and_then(|()| self.file.sync_data()) {
             self.failed = true;
-            return Err(error);
+            return Err(error.into());
         }
         self.end += batch.len().next_multiple_of(SECTOR);
         self.records.extend(records);

@@ -111,7 +111,8 @@ impl fmt::Display for AnonymousOwner {
 
 /// The name of the volume at `target`, after [`AnonymousOwner::slot_prefix`].
 pub fn anonymous_name(slot_prefix: &str, target: &Path) -> String {
-    format!("{slot_prefix}{:.12x}", Sha256::digest(target.as_os_str().as_encoded_bytes()))
+    let digest = Sha256::digest(target.as_os_str().as_encoded_bytes());
+    format!("{slot_prefix}{}", hex::encode(&digest[..6]))
 }
 
 pub(super) fn owner_in(name: &str) -> Option<&str> {

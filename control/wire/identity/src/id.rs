@@ -1,6 +1,6 @@
 //! Ids of objects, in Docker's form.
 
-use rand::Rng;
+use rand::RngExt;
 
 /// Characters of an id.
 pub const LEN: usize = 25;

@@ -17,7 +17,7 @@ use roots::{anchors, store};
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     client::{Resumption, danger::ServerCertVerifier},
-    crypto::{CryptoProvider, ring},
+    crypto::CryptoProvider,
     pki_types::{PrivateKeyDer, pem::PemObject},
     server::NoServerSessionStorage,
     version::TLS13,
@@ -35,7 +35,7 @@ pub(crate) const RAFT_ALPN: &[u8] = b"shoal-managers";
 
 /// Settings of a manager's server.
 pub fn server_config(node: &NodeCertificate) -> Result<Arc<ServerConfig>, IdentityError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(shoal_common::tls::provider());
     let verifier = NodesOnly::new(node, provider.clone())?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
@@ -89,7 +89,7 @@ fn servers(
     node_id: Option<String>,
     workers: bool,
 ) -> Result<Arc<ClientConfig>, IdentityError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(shoal_common::tls::provider());
     let verifier = ManagersOnly {
         roots: anchors(trust, store)?,
         cluster_id: node.map(|n| n.identity().cluster_id.clone()),
@@ -103,7 +103,7 @@ fn servers(
 /// Settings that accept any server. Only for requesting the root certificate, which is used only if
 /// its digest is right.
 pub(crate) fn unverified_client_config() -> Result<Arc<ClientConfig>, IdentityError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(shoal_common::tls::provider());
     client(provider.clone(), Arc::new(AnyServer { provider }), None)
 }
 
@@ -135,7 +135,7 @@ pub(crate) fn external_config(
     for root in roots {
         trusted.add(root.der().clone())?;
     }
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(shoal_common::tls::provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(trusted);
     let mut config = match node {

@@ -56,7 +56,7 @@ async fn long_and_malformed_queries_are_refused_and_the_next_one_is_answered() {
     let resolver = Resolver::with([192, 0, 2, 1]);
     let served = Served::new(web(1), &[&resolver]);
     let mut long = query("example.", RecordType::A);
-    let text = RData::TXT(TXT::new(vec!["v".repeat(200)]));
+    let text = RData::TXT(TXT::try_new([[b'v'; 200]].into_iter()).unwrap());
     long.add_additionals(vec![Record::from_rdata(long.queries[0].name.clone(), 1, text); 8]);
     let mut stream = TcpStream::connect(served.address).await.unwrap();
     for (message, code) in [

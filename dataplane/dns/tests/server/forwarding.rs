@@ -107,7 +107,7 @@ async fn a_resolver_that_fails_or_refuses_or_is_silent_does_not_hide_the_next() 
 
 #[tokio::test]
 async fn long_responses_are_as_long_as_the_client_can_read() {
-    let text = || RData::TXT(TXT::new(vec!["v".repeat(200)]));
+    let text = || RData::TXT(TXT::try_new([[b'v'; 200]].into_iter()).unwrap());
     let resolver = Resolver::start(move |query| {
         Some(response(query, ResponseCode::NoError, (0..10).map(|_| text()).collect()))
     });

@@ -13,6 +13,11 @@ pub(crate) const PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefi
 const NODE: HeaderName = HeaderName::from_static("x-forwarded-server");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
+/// Text as a header's value. Unlike `parse`, this accepts UTF-8, as HTTP does.
+pub(crate) fn value(text: &str) -> Result<HeaderValue, InvalidHeaderValue> {
+    HeaderValue::from_bytes(text.as_bytes())
+}
+
 /// The headers that only a trusted client may send.
 const FORWARDING: [&str; 14] = [
     "forwarded",

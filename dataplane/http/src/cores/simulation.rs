@@ -4,7 +4,7 @@ mod harmless;
 mod overload;
 mod world;
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use shoal_routes::MaxRequests;
 use std::ops::Range;
 use world::{Fate, Shape, Wish, World, exponential};

@@ -103,7 +103,7 @@ pub(crate) fn as_sent(head: &Parts) -> Cow<'_, [u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     fn read(text: &str) -> Parts {
         let (mut head, ()) = http::Request::get(text).body(()).unwrap().into_parts();

@@ -89,7 +89,7 @@ pub(super) struct Keyring {
 impl Keyring {
     pub(super) fn new() -> Result<Keyring, Unusable> {
         let provider = Arc::new(super::ciphers::provider());
-        let key = rcgen::KeyPair::generate()?;
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut parameters = rcgen::CertificateParams::new(["default.invalid".to_owned()])?;
         parameters.distinguished_name.push(rcgen::DnType::CommonName, "Shoal default certificate");
         let chain = parameters.self_signed(&key)?.pem();

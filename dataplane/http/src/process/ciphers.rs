@@ -1,10 +1,10 @@
 //! The algorithms of TLS towards clients: ring's, chosen and ordered for quick handshakes.
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 
 /// The first cipher that the client has is taken. Processors have instructions for the hash of those
 /// with AES-128, and not for that of AES-256.
 pub(super) fn provider() -> CryptoProvider {
-    let mut provider = ring::default_provider();
+    let mut provider = shoal_common::tls::provider();
     let is_aes_128 = |name: &str| name.contains("AES_128");
     provider.cipher_suites.sort_by_key(|suite| !suite.suite().as_str().is_some_and(is_aes_128));
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn the_key_exchange_agrees_with_ring_s_and_refuses_bad_keys() {
         let start = || provider().kx_groups[0].start().unwrap();
-        let (ours, theirs) = (start(), ring::kx_group::X25519.start().unwrap());
+        let (ours, theirs) = (start(), rustls::crypto::ring::kx_group::X25519.start().unwrap());
         let keys = [ours.pub_key().to_vec(), theirs.pub_key().to_vec()];
         let secrets = [ours.complete(&keys[1]).unwrap(), theirs.complete(&keys[0]).unwrap()];
         assert_eq!(secrets[0].secret_bytes(), secrets[1].secret_bytes());

@@ -176,7 +176,7 @@ impl PoolPlan {
         let (Cookie { name, attributes }, value) =
             (self.sticky.as_ref()?, &self.members[member].cookie);
         (sent != Some(value.as_bytes()))
-            .then(|| format!("{name}={value}{attributes}").parse().ok())?
+            .then(|| crate::cores::headers::value(&format!("{name}={value}{attributes}")).ok())?
     }
 }
 

@@ -45,7 +45,7 @@ impl BasicAuth {
         let realm = realm.replace('\\', "\\\\").replace('"', "\\\"");
         Ok(BasicAuth {
             users: users.collect(),
-            challenge: format!("Basic realm=\"{realm}\"").parse()?,
+            challenge: headers::value(&format!("Basic realm=\"{realm}\""))?,
             removes_header,
             user_header: user_header.map(|name| name.parse()).transpose()?,
             key: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
@@ -81,7 +81,7 @@ impl BasicAuth {
         }
         if let Some(header) = &self.user_header {
             headers::remove_where(headers, |other| headers::is_alike(other, header.as_str()));
-            headers.extend(name.parse::<HeaderValue>().map(|name| (header.clone(), name)));
+            headers.extend(headers::value(name).map(|name| (header.clone(), name)));
         }
         None
     }

@@ -34,8 +34,8 @@ impl Cors {
     pub(super) fn allowed_origin(&self, head: &Parts) -> Option<HeaderValue> {
         let origin = headers::text(&head.headers, ORIGIN);
         match self.origins.iter().find(|own| *own == "*" || *own == origin) {
-            Some(_) if self.has_credentials() && !origin.is_empty() => origin.parse().ok(),
-            Some(own) => own.parse().ok(),
+            Some(_) if self.has_credentials() && !origin.is_empty() => headers::value(origin).ok(),
+            Some(own) => headers::value(own).ok(),
             None if !self.patterns.iter().any(|pattern| pattern.is_match(origin)) => None,
             None => head.headers.get(ORIGIN).cloned(),
         }

@@ -105,7 +105,7 @@ impl ForwardAuth {
             Some((0, _)) => format!("{scheme}://{host}{}{location}", self.path.path()),
             _ => format!("{scheme}://{host}{directory}/{location}"),
         };
-        answer.headers_mut().insert(LOCATION, absolute.try_into().ok()?);
+        answer.headers_mut().insert(LOCATION, headers::value(&absolute).ok()?);
         Some(answer)
     }
 
@@ -138,7 +138,7 @@ impl ForwardAuth {
             (FORWARDED_HOST, host),
             (URI, target(head)),
         ] {
-            all.entry(name).or_insert(value.try_into().ok()?);
+            all.entry(name).or_insert(headers::value(value).ok()?);
         }
         all.insert(HOST, self.host.clone());
         Some(all)

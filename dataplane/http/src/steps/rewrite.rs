@@ -61,7 +61,7 @@ impl Rewrite {
         if let Some((path, note)) = change {
             set_path(head, &urls::as_path(&path).ok_or(BAD)?)?;
             if let Some((name, value)) = note {
-                head.headers.append(name, value.try_into().map_err(|_| BAD)?);
+                head.headers.append(name, headers::value(&value).map_err(|_| BAD)?);
             }
         }
         Ok(None)

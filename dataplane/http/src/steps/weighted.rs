@@ -60,7 +60,7 @@ impl Weighted {
         let (at, pool) = pools.into_iter().rev().max_by_key(|(at, _)| credits[*at])?;
         credits[at] -= total;
         let cookie = self.sticky.as_ref().and_then(|Cookie { name, attributes }| {
-            format!("{name}={}{attributes}", self.members[at].cookie).parse().ok()
+            headers::value(&format!("{name}={}{attributes}", self.members[at].cookie)).ok()
         });
         Some((pool, cookie))
     }

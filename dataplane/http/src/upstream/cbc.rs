@@ -4,9 +4,11 @@
 //! whoever could make use of that could as well pose as such a server.
 use aes::{
     Aes128, Aes256,
-    cipher::{BlockCipher, BlockDecrypt, BlockEncrypt, InnerIvInit, KeyInit},
+    cipher::{
+        BlockCipherDecrypt, BlockCipherEncrypt, BlockSizeUser, InnerIvInit, KeyInit, consts::U16,
+    },
 };
-use cbc::cipher::{BlockDecryptMut, BlockEncryptMut};
+use cbc::cipher::{BlockModeDecrypt, BlockModeEncrypt};
 use ring::hmac;
 use rustls::{
     CipherSuite, CipherSuiteCommon, ConnectionTrafficSecrets, Error, SupportedCipherSuite,
@@ -44,7 +46,16 @@ fn suite<A: Aes>(suite: CipherSuite, like: SupportedCipherSuite) -> Option<Tls12
     Some(Tls12CipherSuite { common, aead_alg: &Cbc::<A>(PhantomData), ..*like })
 }
 
-trait Aes: BlockCipher + BlockEncrypt + BlockDecrypt + KeyInit + Send + Sync + 'static {}
+trait Aes:
+    BlockSizeUser<BlockSize = U16>
+    + BlockCipherEncrypt
+    + BlockCipherDecrypt
+    + KeyInit
+    + Send
+    + Sync
+    + 'static
+{
+}
 impl Aes for Aes128 {}
 impl Aes for Aes256 {}
 
@@ -83,7 +94,8 @@ struct Keys<A> {
 impl<A: Aes> Keys<A> {
     fn new(mac: &AeadKey, cipher: &[u8]) -> Box<Keys<A>> {
         let mac = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, mac.as_ref());
-        Box::new(Keys { mac, cipher: A::new(cipher.into()) })
+        let cipher = A::new_from_slice(cipher).expect("the key block has a key of this length");
+        Box::new(Keys { mac, cipher })
     }
 
     fn sign(&self, head: &[u8], content: &[u8]) -> hmac::Tag {
@@ -110,9 +122,9 @@ impl<A: Aes> MessageEncrypter for Keys<A> {
         record.extend_from_slice(mac.as_ref());
         let padding = total - record.as_ref().len();
         record.extend_from_slice(&[padding as u8 - 1; BLOCK][..padding]);
-        let mut chain = cbc::Encryptor::inner_iv_init(&self.cipher, iv[..].into());
-        for block in record.as_mut()[BLOCK..].chunks_mut(BLOCK) {
-            chain.encrypt_block_mut(block.into());
+        let mut chain = cbc::Encryptor::inner_iv_init(&self.cipher, &iv.into());
+        for block in record.as_mut()[BLOCK..].as_chunks_mut::<BLOCK>().0 {
+            chain.encrypt_block(block.into());
         }
         Ok(OutboundOpaqueMessage::new(typ, version, record))
     }
@@ -132,10 +144,11 @@ impl<A: Aes> MessageDecrypter for Keys<A> {
         if total <= BLOCK || !total.is_multiple_of(BLOCK) {
             return Err(Error::DecryptError);
         }
-        let (iv, rest) = message.payload.split_at_mut(BLOCK);
+        let (iv, rest) =
+            message.payload.split_first_chunk_mut::<BLOCK>().ok_or(Error::DecryptError)?;
         let mut chain = cbc::Decryptor::inner_iv_init(&self.cipher, (&*iv).into());
-        for block in rest.chunks_mut(BLOCK) {
-            chain.decrypt_block_mut(block.into());
+        for block in rest.as_chunks_mut::<BLOCK>().0 {
+            chain.decrypt_block(block.into());
         }
         let last = rest[rest.len() - 1];
         let length = rest.len().checked_sub(MAC + 1 + usize::from(last));

@@ -15,7 +15,7 @@ use hickory_resolver::{
 };
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, crypto::ring::default_provider, pki_types::ServerName};
+use rustls::{ClientConfig, pki_types::ServerName};
 use shoal_common::{congestion, round_trip, tls::AnyServer};
 use shoal_routes::Scheme;
 use socket2::{SockRef, TcpKeepalive};
@@ -266,7 +266,7 @@ pub(crate) fn tls_connector(
     skips_verification: bool,
     needs_http1: bool,
 ) -> TlsConnector {
-    let mut provider = default_provider();
+    let mut provider = shoal_common::tls::provider();
     if skips_verification {
         provider.cipher_suites.extend(cbc::suites());
     }

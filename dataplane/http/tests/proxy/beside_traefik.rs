@@ -1,7 +1,7 @@
 //! Generated requests go through this proxy and through Traefik to a task that echoes their bytes.
 //! The two may differ only as the manual says.
 use crate::{echo::*, fixture::*};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::json;
 use shoal_routes::{EntryPoint, Middleware};
 use std::{collections::BTreeSet, env, ffi::OsStr, fs, net::SocketAddr, path::Path};

@@ -10,7 +10,6 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::{
     ClientConfig, ServerConfig, SupportedProtocolVersion,
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 use shoal_common::tls::AnyServer;
@@ -188,7 +187,7 @@ pub(crate) async fn tls_of(
     name: &str,
     protocol: &str,
 ) -> std::io::Result<TlsStream<TcpStream>> {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(shoal_common::tls::provider());
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let builder = builder.with_protocol_versions(&[version]).unwrap().dangerous();
     let builder = builder.with_custom_certificate_verifier(Arc::new(AnyServer { provider }));
@@ -212,7 +211,7 @@ pub(crate) fn shows(stream: &TlsStream<TcpStream>, pem: &KeyedChain) -> bool {
 pub(crate) fn acceptor(pem: &KeyedChain, protocol: &str) -> TlsAcceptor {
     let chain = vec![CertificateDer::from_pem_slice(pem.chain.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes()).unwrap();
-    let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+    let builder = ServerConfig::builder_with_provider(Arc::new(shoal_common::tls::provider()));
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let mut config = builder.with_single_cert(chain, key).unwrap();
     config.alpn_protocols = vec![protocol.into()];

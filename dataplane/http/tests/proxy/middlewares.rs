@@ -24,7 +24,7 @@ pub(crate) async fn with(middlewares: Vec<Middleware>) -> (Task, Fixture, Client
 async fn headers_are_edited_also_in_the_answers_of_later_middlewares() {
     let headers = Headers {
         request: pairs(&[("X-Debug", ""), ("X-Forwarded-Proto", "https"), ("X-Forwarded-For", "")]),
-        response: pairs(&[("Task", ""), ("X-Shade", "blue")]),
+        response: pairs(&[("Task", ""), ("X-Shade", "blue"), ("X-Place", "café")]),
         secure_response: pairs(&[("Strict-Transport-Security", "max-age=9")]),
         secure_signs: pairs(&[("X-Secure", "yes")]),
     };

@@ -127,7 +127,7 @@ pub(crate) fn add_interfaces(dir: &Path, uplink: u32, known: &[u32]) -> Result<(
         let mut map: HashMap<_, FlowKey, Flow> =
             Map::HashMap(map).try_into().map_err(failed("use", name))?;
         for (key, flow) in incomplete {
-            match map.insert(key, Flow { ingress_task: uplink, ..flow }, EXIST) {
+            match map.insert(&key, &Flow { ingress_task: uplink, ..flow }, EXIST) {
                 // The connection has ended meanwhile.
                 Err(MapError::SyscallError(e))
                     if e.io_error.raw_os_error() == Some(libc::ENOENT) => {}

@@ -126,7 +126,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), LbError> {
     all.truncate(RawMap::open(to, FLOWS)?.definition().entries as usize);
     let mut target = open(to, FLOWS)?;
     for (key, flow) in all {
-        match existing_is_fine(target.insert(key, flow, NO_EXIST)) {
+        match existing_is_fine(target.insert(&key, &flow, NO_EXIST)) {
             Err(MapError::SyscallError(e)) if e.io_error.raw_os_error() == Some(libc::E2BIG) => {
                 break;
             }
@@ -146,7 +146,7 @@ fn remove_surplus(table: &Path, mirror: &Path) -> Result<(), LbError> {
         put(&mut mirror, FLOWS, key, None)?;
         // A connection may have begun meanwhile. This fails if a program has written it again.
         if let Ok(flow) = table.get(&key, 0) {
-            let _ = mirror.insert(key, flow, NO_EXIST);
+            let _ = mirror.insert(&key, &flow, NO_EXIST);
         }
     }
     Ok(())

@@ -141,7 +141,7 @@ fn sweep(
         match kernel::take(&raw, &key) {
             Ok(flow) if is_old(&flow) => swept += 1,
             // It began while this thread had no CPU. This fails if a program has a newer entry.
-            Ok(flow) => drop(map.insert(key, flow, BPF_NOEXIST)),
+            Ok(flow) => drop(map.insert(&key, &flow, BPF_NOEXIST)),
             Err(_) => {}
         }
     }

@@ -58,7 +58,7 @@ impl Lb {
             // A missing entry is that of a task without an earlier verdict.
             let before = self.maps.ejected.get(&key, 0).unwrap_or_default();
             let entry = entry_for(verdicts.get(task), before, now);
-            self.maps.ejected.insert(key, entry, 0).map_err(failed("write", "EJECTIONS"))?;
+            self.maps.ejected.insert(&key, &entry, 0).map_err(failed("write", "EJECTIONS"))?;
         }
         self.judged.retain(|task| verdicts.contains_key(task));
         if verdicts.is_empty() {
@@ -67,7 +67,7 @@ impl Lb {
         let map = &mut self.maps.program_maps.ejected_until;
         let until = now + VERDICT_LIFETIME.as_nanos() as u64;
         if map.get(&0, 0).map_err(failed("read", "EJECTED_UNTIL"))? < until {
-            map.set(0, until, 0).map_err(failed("write", "EJECTED_UNTIL"))?;
+            map.set(0, &until, 0).map_err(failed("write", "EJECTED_UNTIL"))?;
         }
         Ok(())
     }

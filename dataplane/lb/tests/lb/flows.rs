@@ -51,7 +51,7 @@ fn connections_move_to_a_table_of_another_size() {
         drop(open(bench, 4_096));
         let mut flows = table(bench, "FLOWS");
         (1..=1_000)
-            .for_each(|port| flows.insert(key(port), flow(THEN + u64::from(port)), 0).unwrap());
+            .for_each(|port| flows.insert(&key(port), &flow(THEN + u64::from(port)), 0).unwrap());
         for size in [8_192, 2_048] {
             let lb = open(bench, size);
             let flows = table(bench, "FLOWS");
@@ -70,7 +70,7 @@ fn connections_move_to_a_table_of_another_size() {
 fn an_interrupted_move_is_finished() {
     bench("cut-short", |bench| {
         drop(open(bench, 4_096));
-        table(bench, "FLOWS").insert(key(1), flow(THEN), 0).unwrap();
+        table(bench, "FLOWS").insert(&key(1), &flow(THEN), 0).unwrap();
         let dir = bench.config.bpf_root.join(format!("v{LAYOUT_VERSION}"));
         // The daemon ended before the new table existed, then after.
         fs::rename(dir.join("FLOWS"), dir.join("FLOWS-old")).unwrap();
@@ -95,14 +95,14 @@ fn connections_outlive_a_change_of_the_layout() {
         let by_other_node = Flow { node: Address::v4([10, 0, 0, 2]), ..reply };
         let mut flows = table(bench, "FLOWS");
         for (port, flow) in [(1, flow(THEN)), (2, reply), (3, by_other_node)] {
-            flows.insert(key(port), flow, 0).unwrap();
+            flows.insert(&key(port), &flow, 0).unwrap();
         }
         let root = &bench.config.bpf_root;
         fs::rename(root.join(format!("v{LAYOUT_VERSION}")), root.join("v6")).unwrap();
 
         let mut lb = open(bench, 4_096);
         // The former programs still work, and add connections.
-        flows.insert(key(4), reply, 0).unwrap();
+        flows.insert(&key(4), &reply, 0).unwrap();
         let node = NodeSettings { uplink_ifindex: UPLINK, ..NodeSettings::default() };
         lb.apply(&LbTable { node, ..LbTable::default() }).unwrap();
         assert!(!root.join("v6").exists());
@@ -117,7 +117,7 @@ fn connections_outlive_a_change_of_the_layout() {
 fn an_earlier_version_finds_the_connections_that_this_one_leaves() {
     bench("earlier", |bench| {
         let mut lb = open(bench, 4_096);
-        table(bench, "FLOWS").insert(key(1), flow(THEN), 0).unwrap();
+        table(bench, "FLOWS").insert(&key(1), &flow(THEN), 0).unwrap();
         lb.prepare_for_next_daemon().unwrap();
         drop(lb);
         let earlier = bench.config.bpf_root.join(format!("v{}", LAYOUT_VERSION - 1));
@@ -138,12 +138,12 @@ fn expired_connections_are_not_counted() {
         let mut flows = table(bench, "FLOWS");
         flows
             .insert(
-                key(1),
-                Flow { state_flags: state_flags::OPEN | state_flags::CLIENT_RST, ..flow(THEN) },
+                &key(1),
+                &Flow { state_flags: state_flags::OPEN | state_flags::CLIENT_RST, ..flow(THEN) },
                 0,
             )
             .unwrap();
-        flows.insert(key(2), flow(THEN), 0).unwrap();
+        flows.insert(&key(2), &flow(THEN), 0).unwrap();
         let used = lb.flows().unwrap();
         assert_eq!((used.tables["FLOWS"].0, used.connections["close"]), (1, 0));
     });
@@ -159,7 +159,7 @@ fn open_connections_of_published_ports_are_counted_by_task() {
         let ended = Flow { state_flags: state_flags::OPEN | state_flags::CLIENT_RST, ..published };
         let vip = Flow { action: FlowAction::VipForward as u32, ..published };
         for (port, flow) in [(1, published), (2, published), (3, ended), (4, vip)] {
-            flows.insert(key(port), flow, 0).unwrap();
+            flows.insert(&key(port), &flow, 0).unwrap();
         }
         assert_eq!(lb.flows().unwrap().published, BTreeMap::from([(7, 2)]));
     });
@@ -179,7 +179,7 @@ fn udp_flows_to_an_ended_task_are_removed_and_no_others() {
         for name in ["FLOWS", "HALF_OPEN"] {
             for (port, (protocol, task, action)) in (0..).zip(entries) {
                 let flow = Flow { task: shoal_maps::id(task), action: action as u32, ..flow(THEN) };
-                table(bench, name).insert(FlowKey { protocol, ..key(port) }, flow, 0).unwrap();
+                table(bench, name).insert(&FlowKey { protocol, ..key(port) }, &flow, 0).unwrap();
             }
         }
         let path = bench.config.bpf_root.join(format!("v{LAYOUT_VERSION}/UDP_FORWARD"));
@@ -187,7 +187,7 @@ fn udp_flows_to_an_ended_task_are_removed_and_no_others() {
             Map::LruHashMap(MapData::from_pin(path).unwrap()).try_into().unwrap();
         for (socket, task) in [(1, "ended"), (2, "living")] {
             let forward = UdpForward { backend: Address::NONE, task: shoal_maps::id(task) };
-            sockets.insert(UdpForwardKey { socket, ..Default::default() }, forward, 0).unwrap();
+            sockets.insert(&UdpForwardKey { socket, ..Default::default() }, &forward, 0).unwrap();
         }
         assert_eq!(lb.sweeper().remove_udp_flows(&["ended".to_owned()].into()).unwrap(), 5);
         assert_eq!(sockets.keys().map(|key| key.unwrap().socket).collect::<Vec<_>>(), [2]);
@@ -209,7 +209,7 @@ fn ended_connections_are_removed_from_a_full_table_and_open_ones_stay() {
             let mut flows = table(bench, "FLOWS");
             let seen = now.saturating_sub(seconds * 1_000_000_000).max(1);
             for port in ports {
-                flows.insert(key(port), Flow { state_flags, ..flow(seen) }, 0).unwrap();
+                flows.insert(&key(port), &Flow { state_flags, ..flow(seen) }, 0).unwrap();
             }
         };
         let left = || {

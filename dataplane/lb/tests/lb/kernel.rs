@@ -173,7 +173,7 @@ fn measurements_that_come_after_a_tasks_end_are_removed() {
         for task in [present, id("ended")] {
             let zeros = vec![TcpStats::default(); aya::util::nr_cpus().unwrap()];
             let key = TcpKey { task, side: TcpSide::Client as u32, pad: 0 };
-            map.insert(key, PerCpuValues::try_from(zeros).unwrap(), 0).unwrap();
+            map.insert(&key, PerCpuValues::try_from(zeros).unwrap(), 0).unwrap();
         }
         lb.forget_ended_tasks().unwrap();
         let left = Vec::from_iter(lb.counters().unwrap().tcp.into_keys());
@@ -247,8 +247,8 @@ fn the_vip_filter_has_the_bits_of_exactly_the_present_vips() {
         check(&fewer);
         drop(lb);
         // A daemon that ended between writing the two maps leaves them like this.
-        filter().set(of(&stays).0, 0, 0).unwrap();
-        filter().set(77, u64::MAX, 0).unwrap();
+        filter().set(of(&stays).0, &0, 0).unwrap();
+        filter().set(77, &u64::MAX, 0).unwrap();
         let _lb = bench.open();
         check(&fewer);
     });
@@ -380,7 +380,8 @@ fn filters_at(ifname: &str) -> Vec<String> {
 fn programs_at(ifname: &str) -> usize {
     use aya::programs::{SchedClassifier, TcAttachType};
     // Without tcx the kernel rejects this query.
-    let links = SchedClassifier::query_tcx(ifname, TcAttachType::Ingress).map_or(0, |q| q.1.len());
+    let name = std::ffi::CString::new(ifname).unwrap();
+    let links = SchedClassifier::query_tcx(&name, TcAttachType::Ingress).map_or(0, |q| q.1.len());
     links + filters_at(ifname).len()
 }
 

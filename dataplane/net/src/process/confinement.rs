@@ -19,8 +19,7 @@ const OF_HOST: &[(&str, Access)] = &[
     ("/proc/sys/net/ipv6/conf", Write),
     (SOCKET_DIR, Listen),
     (resolvers::FILE, Read),
-    // The kernel's version, for offloads and BPF programs. Its BTF is left out: no program needs
-    // it, and aya would parse it anyway.
+    // The kernel's version, for offloads and BPF programs. No program needs its BTF.
     ("/proc/sys/kernel/osrelease", Read),
     ("/proc/version_signature", Read),
     // The number of processors, for threads and maps.

@@ -7,10 +7,7 @@
 use rustls::{
     ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{
-        WebPkiSupportedAlgorithms, ring::default_provider, verify_tls12_signature,
-        verify_tls13_signature,
-    },
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime},
     version::TLS13,
 };
@@ -22,7 +19,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 const PROTOCOL: &[u8] = b"shoal-relay/1";
 
 pub(super) async fn connect(stream: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
-    let provider = default_provider();
+    let provider = shoal_common::tls::provider();
     let verifier = AnyCertificate(provider.signature_verification_algorithms);
     let mut config = ClientConfig::builder_with_provider(provider.into())
         .with_protocol_versions(&[&TLS13])
@@ -47,7 +44,7 @@ fn acceptor() -> io::Result<TlsAcceptor> {
     let own =
         rcgen::generate_simple_self_signed(["shoal-relay".to_owned()]).map_err(io::Error::other)?;
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-    let mut config = ServerConfig::builder_with_provider(default_provider().into())
+    let mut config = ServerConfig::builder_with_provider(shoal_common::tls::provider().into())
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
         .with_no_client_auth()

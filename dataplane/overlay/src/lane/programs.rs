@@ -73,10 +73,10 @@ impl Programs {
         let prober = Socket::new(Domain::IPV4, Type::DGRAM.nonblocking(), None)?;
         prober.bind_device(Some(device.as_bytes()))?;
         let ifindex = name_to_index(&prober, device)?;
-        let mut ebpf = shoal_objects::load(shoal_objects::LANE).map_err(io::Error::other)?;
+        let mut ebpf = Ebpf::load(shoal_objects::LANE).map_err(io::Error::other)?;
         let config = Config { prober: socket_cookie(&prober)?, device: ifindex.into() };
         let mut configs: Array<_, Config> = take(&mut ebpf, "LANE_CONFIG")?;
-        configs.set(0, config, 0).map_err(io::Error::other)?;
+        configs.set(0, &config, 0).map_err(io::Error::other)?;
         // Without the settings, the program would take each datagram that has no socket for a probe.
         let sealer = attach(load(&mut ebpf, "lane_seal")?.as_fd(), ifindex, TCX_EGRESS)?;
         let opener = load(&mut ebpf, "lane_open")?;
@@ -140,7 +140,7 @@ impl Programs {
         session.write(offset_of!(Layout, fixed.index), [index]);
         session.word(offset_of!(Layout, handle)).store(handle, SeqCst);
         for name in &session.names {
-            session.directory.lock().insert(name, handle, 0).map_err(io::Error::other)?;
+            session.directory.lock().insert(name, &handle, 0).map_err(io::Error::other)?;
         }
         Ok(session)
     }

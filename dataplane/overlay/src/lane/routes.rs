@@ -30,7 +30,7 @@ impl LaneRoutes {
     pub(crate) fn put(&mut self, net: IpNetwork, peer: Option<u32>) {
         let peer = peer.unwrap_or(NO_PEER);
         if self.written.insert(net, peer) != Some(peer)
-            && let Err(error) = self.map.insert(&key(net), peer, 0)
+            && let Err(error) = self.map.insert(&key(net), &peer, 0)
         {
             tracing::warn!(%net, %error, "cannot add a route to the eBPF fast path");
             // The former owner must not keep the address. The next whole set tries again.

@@ -12,7 +12,7 @@ const TUNSETSTEERINGEBPF: c_ulong = 0x8004_54e0;
 /// `queue` may be any queue of the device, and `socket` any socket at the port. The programs stay
 /// attached as long as device and port exist.
 pub(crate) fn steer(queue: impl AsFd, socket: impl AsFd) -> io::Result<()> {
-    let mut programs = shoal_objects::load(shoal_objects::WORKERS).map_err(io::Error::other)?;
+    let mut programs = aya::Ebpf::load(shoal_objects::WORKERS).map_err(io::Error::other)?;
     let missing = || io::Error::from(io::ErrorKind::NotFound);
     let selector = programs.program_mut("worker_queue").ok_or_else(missing)?;
     let selector: &mut SocketFilter = selector.try_into().map_err(io::Error::other)?;

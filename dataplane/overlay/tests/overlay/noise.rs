@@ -2,7 +2,7 @@
 
 use blake2::{
     Blake2s256, Blake2sMac, Digest as _,
-    digest::{Mac as _, consts::U16},
+    digest::{KeyInit as _, Mac as _, consts::U16},
 };
 use shoal_overlay::PrivateKey;
 use snow::{Builder, HandshakeState, StatelessTransportState};

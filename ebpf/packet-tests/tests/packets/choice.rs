@@ -289,11 +289,11 @@ fn a_backend_of_another_vip_in_reused_memory_gets_no_connection() {
         for backend in &mut foreign.backends {
             backend.seal = backend_seal(&other, &backend.address, backend.task);
         }
-        vips.insert(Address::from(vip.ip()), foreign, 0).unwrap();
+        vips.insert(&Address::from(vip.ip()), &foreign, 0).unwrap();
         connect(vip);
         UdpSocket::bind(Family::V4.any()).unwrap().send_to(b"x", vip).expect("sent to the VIP");
         assert_eq!(connections(cgroup, 1) + connections(cgroup, 2), 0);
-        cgroup.tables.hash("VIPS").insert(Address::from(vip.ip()), value, 0).unwrap();
+        cgroup.tables.hash("VIPS").insert(&Address::from(vip.ip()), &value, 0).unwrap();
         connect(vip);
         assert_eq!(connections(cgroup, 1) + connections(cgroup, 2), 1);
     });
@@ -307,7 +307,7 @@ fn a_subset_without_backends_in_its_slots_loses_no_connections() {
         let mut vips = cgroup.tables.hash::<Address, Vip>("VIPS");
         let mut value = vips.get(&vip.ip().into(), 0).unwrap();
         value.backends[2] = Backend::default();
-        vips.insert(Address::from(vip.ip()), value, 0).unwrap();
+        vips.insert(&Address::from(vip.ip()), &value, 0).unwrap();
         for _ in 0..100 {
             connect(vip);
         }

@@ -25,9 +25,9 @@ fn prefix(list: u64, address: IpAddr, free: u8) -> ClientKey {
 fn insert<V: Pod>(tables: &mut Tables, (name, index): (&str, u32), key: ClientKey, value: V) {
     let map = tables.object.map_mut(name).expect("a map");
     let mut map: LpmTrie<_, ClientBits, V> = map.try_into().expect("a trie");
-    map.insert(&key.to_trie(), value, 0).expect("inserted");
+    map.insert(&key.to_trie(), &value, 0).expect("inserted");
     let lists = tables.object.map_mut("CLIENT_LISTS").expect("a map");
-    Array::try_from(lists).and_then(|mut lists| lists.set(index, 1_u32, 0)).expect("set");
+    Array::try_from(lists).and_then(|mut lists| lists.set(index, &1_u32, 0)).expect("set");
 }
 
 /// Bans an address without its last `free` bits.

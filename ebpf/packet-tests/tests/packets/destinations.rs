@@ -22,13 +22,13 @@ const MINUTE: u64 = 60_000_000_000;
 fn bench(f: Family, watches: bool) -> Bench {
     let mut bench = crate::egress::bench(f, 100);
     let policy = EgressPolicy { service: API, task: 2, list: 0, watches: watches.into() };
-    bench.tables.hash("EGRESS_POLICIES").insert(bench.ifindex, policy, 0).expect("room");
-    bench.tables.hash("WATCHES").insert(API, Watch::default(), 0).expect("room");
+    bench.tables.hash("EGRESS_POLICIES").insert(&bench.ifindex, &policy, 0).expect("room");
+    bench.tables.hash("WATCHES").insert(&API, &Watch::default(), 0).expect("room");
     bench
 }
 
 fn resolve(bench: &mut Bench, key: ResolvedKey, until: u64) {
-    bench.tables.hash("RESOLVED").insert(key, Resolved { until, name: NAME }, 0).expect("room");
+    bench.tables.hash("RESOLVED").insert(&key, &Resolved { until, name: NAME }, 0).expect("room");
 }
 
 fn answered(bench: &mut Bench, service: u64, address: IpAddr, port: u16) {
@@ -41,7 +41,7 @@ fn list(bench: &mut Bench, prefix: (IpAddr, u8), port: u16) {
     let key = ClientKey::of_prefix(prefix_list(API, port.to_be_bytes()), prefix);
     let map = bench.tables.object.map_mut("ALLOWED_PREFIXES").expect("a map");
     let mut map: LpmTrie<_, ClientBits, u32> = map.try_into().expect("a trie");
-    map.insert(&key.to_trie(), 1, 0).expect("room");
+    map.insert(&key.to_trie(), &1, 0).expect("room");
 }
 
 fn syn(f: Family, to: IpAddr, port: u16) -> Frame {
@@ -151,7 +151,7 @@ fn beyond_its_bound_a_watch_counts_what_it_misses() {
     isolated(|| {
         let (mut bench, f) = (bench(Family::V4, true), Family::V4);
         let nearly_full = Watch { entries: MAX_SEEN_OF_SERVICE - 1, ..Watch::default() };
-        bench.tables.hash("WATCHES").insert(API, nearly_full, 0).unwrap();
+        bench.tables.hash("WATCHES").insert(&API, &nearly_full, 0).unwrap();
         for port in [1, 2, 1] {
             expect_sent(&mut bench, &syn(f, far(f), port));
         }

@@ -33,10 +33,10 @@ fn node(family: Family) -> Node {
     for port in [8_080, 8_081] {
         tables.port(port, TCP, 80, WEB, &[2]);
     }
-    tables.hash("DIRECT_NODES").insert(Address::v4(OTHER), 1_u8, 0).expect("inserted");
+    tables.hash("DIRECT_NODES").insert(&Address::v4(OTHER), &1_u8, 0).expect("inserted");
     let map = tables.object.map_mut("XDP_PORTS").expect("a map");
     let (word, bit) = xdp_port_bit(TCP, 8_080_u16.to_be_bytes());
-    Array::try_from(map).and_then(|mut map| map.set(word, bit, 0)).expect("set");
+    Array::try_from(map).and_then(|mut map| map.set(word, &bit, 0)).expect("set");
     node
 }
 
@@ -117,7 +117,7 @@ in_both_families! {
                 tables.object.program_mut("xdp_uplink").expect("a program").try_into().expect("XDP");
             shoal_common::without_signals(|| program.load()).expect("accepted");
             // On a veth, native mode needs a program at the other end, too, to send packets back.
-            program.attach("eth0", XdpMode::Skb).expect("attached");
+            program.attach(c"eth0", XdpMode::Skb).expect("attached");
             tables
         });
         let server = node.run(Port::ContainerA, move || {
@@ -178,5 +178,5 @@ fn host(
 
 fn set<V: aya::Pod>(tables: &mut Tables, map: &str, index: u32, value: V) {
     let map = tables.object.map_mut(map).expect("a map");
-    Array::try_from(map).and_then(|mut map| map.set(index, value, 0)).expect("set");
+    Array::try_from(map).and_then(|mut map| map.set(index, &value, 0)).expect("set");
 }

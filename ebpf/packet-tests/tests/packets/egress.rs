@@ -67,7 +67,7 @@ fn age_all(bench: &mut Bench) {
     let mut flows = bench.tables.hash::<FlowKey, Flow>("FLOWS");
     let all: Vec<_> = flows.iter().map(|entry| entry.expect("an entry")).collect();
     for (key, flow) in all {
-        flows.insert(key, Flow { seen: 0, ..flow }, 0).expect("room");
+        flows.insert(&key, &Flow { seen: 0, ..flow }, 0).expect("room");
     }
 }
 
@@ -266,7 +266,7 @@ in_both_families! {
         let key = shoal_maps::EgressInterfaceKey { ifindex: bench.other, version };
         let mut links = bench.tables.hash::<_, shoal_maps::EgressInterface>("EGRESS_LINKS");
         let outward = links.get(&key, 0).unwrap();
-        links.insert(key, shoal_maps::EgressInterface { is_inward: 1, ..outward }, 0).unwrap();
+        links.insert(&key, &shoal_maps::EgressInterface { is_inward: 1, ..outward }, 0).unwrap();
         bench.expect_refusal(&syn(4_001), DropReason::Unroutable);
     }
     fn a_protocol_that_cannot_be_masqueraded_is_unroutable(f) {

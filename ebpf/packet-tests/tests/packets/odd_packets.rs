@@ -97,7 +97,7 @@ static UPLINK: LazyLock<SharedBench> = LazyLock::new(|| {
             port: [0; 2],
             pad: 0,
         };
-        tables.hash("INGRESS_TASKS").insert(7_u32, both, 0).expect("INGRESS_TASKS");
+        tables.hash("INGRESS_TASKS").insert(&7_u32, &both, 0).expect("INGRESS_TASKS");
         tables.port(8_080, TCP, 80, WEB, &[7]);
         tables.port(8_053, UDP, 53, WEB, &[7]);
     })

@@ -58,8 +58,8 @@ in_both_families! {
     }
     fn callers_of_a_watched_service_are_recorded_and_answers_are_not(f) {
         let mut node = node(f, WEB);
-        node.tables.hash("ALLOWED").insert(AllowedKey::watched(DB), 1_u8, 0).unwrap();
-        node.tables.hash("WATCHES").insert(DB, Watch::default(), 0).unwrap();
+        node.tables.hash("ALLOWED").insert(&AllowedKey::watched(DB), &1_u8, 0).unwrap();
+        node.tables.hash("WATCHES").insert(&DB, &Watch::default(), 0).unwrap();
         node.forward(Port::ContainerB, &Frame::udp((f.app(3), 4_000), (f.app(2), 53)));
         for (port, sent) in [
             (Port::ContainerA, Frame::udp((f.app(2), 53), (f.app(3), 4_000))),

@@ -24,7 +24,7 @@ pub(crate) fn extend_attempt(tables: &mut Tables, syn: &Frame) {
     let mut entry = attempts.get(&index, 0).expect("ATTEMPTS");
     assert_eq!(entry.key, key, "there is no attempt");
     entry.attempt.since += EXTENSION;
-    attempts.set(index, entry, 0).expect("ATTEMPTS");
+    attempts.set(index, &entry, 0).expect("ATTEMPTS");
 }
 
 /// If a backend's port was ejected, keeps it ejected for more than the usual two seconds.
@@ -44,5 +44,5 @@ fn set_ejection_end(tables: &mut Tables, task: u64, port: u16, until: u64) {
     let key = EjectedKey::of_port(task, port.to_be_bytes());
     let ejection = tables.ejection(task, port).expect("an ejection");
     let mut ejections = tables.hash::<EjectedKey, Ejection>("EJECTIONS");
-    ejections.insert(key, Ejection { until, ..ejection }, 0).expect("EJECTIONS");
+    ejections.insert(&key, &Ejection { until, ..ejection }, 0).expect("EJECTIONS");
 }

@@ -119,7 +119,7 @@ in_both_families! {
         let key = PortKey::new(8_080_u16.to_be_bytes(), TCP);
         let mut ports = node.tables.hash::<PortKey, PublishedPort>("PORTS");
         let published = PublishedPort { ignores_load: 1, ..ports.get(&key, 0).expect("the port") };
-        ports.insert(key, published, 0).expect("written");
+        ports.insert(&key, &published, 0).expect("written");
         node.tables.change_stats(6, |stats| stats.others = 999);
         assert_eq!(task_of(&mut node, &syn(f, port)), 6);
     }

@@ -65,7 +65,7 @@ impl XdpBench {
 
     fn set<V: aya::Pod>(&mut self, map: &str, index: u32, value: V) {
         let map = self.0.object.map_mut(map).expect("a map");
-        Array::try_from(map).and_then(|mut map| map.set(index, value, 0)).expect("set");
+        Array::try_from(map).and_then(|mut map| map.set(index, &value, 0)).expect("set");
     }
 
     fn run(&self, bytes: &[u8]) -> (u32, Vec<u8>) {
@@ -180,7 +180,7 @@ in_both_families! {
             pad: [0; 3],
         };
         let flow = Flow { action: FlowAction::MeshForward as u32, ingress_task: 9, ..Flow::default() };
-        bench.0.hash("FLOWS").insert(key, flow, 0).unwrap();
+        bench.0.hash("FLOWS").insert(&key, &flow, 0).unwrap();
         assert_eq!(bench.sent(&Frame::tcp(client(1, f), port)), 9);
         assert_eq!(bench.sent(&Frame::tcp(client(2, f), port)), 8);
     }
@@ -210,7 +210,7 @@ in_both_families! {
             for flow in flow_set.iter_mut().filter(|flow| flow.task() == 0) {
                 flow.0 = 8 | 1 << 40;
             }
-            flows.set(set, flow_set, 0).unwrap();
+            flows.set(set, &flow_set, 0).unwrap();
         }
         bench.serve(&[9]);
         for number in 1_000..20_000 {
@@ -256,7 +256,7 @@ in_both_families! {
     fn an_overlay_address_as_source_is_spoofed(f) {
         let mut bench = XdpBench::new(f, &[8]);
         let task = Endpoint { network: 1, task: 2, ..Endpoint::default() };
-        bench.0.hash("ENDPOINTS").insert(Address::from(f.app(2)), task, 0).unwrap();
+        bench.0.hash("ENDPOINTS").insert(&Address::from(f.app(2)), &task, 0).unwrap();
         let (word, bit) = xdp_source_bit(&f.app(2).into());
         bench.set("XDP_SOURCES", word, bit);
         let spoofed = Frame::udp((f.app(2), 1), (f.outside(1), 53)).ethernet();

@@ -96,7 +96,7 @@ impl VisitMut for Borrows {
     }
 
     fn visit_receiver_mut(&mut self, receiver: &mut syn::Receiver) {
-        if let Some((_, lifetime)) = &mut receiver.reference {
+        if let syn::ReceiverKind::Reference(_, lifetime, _) = &mut receiver.kind {
             lifetime.get_or_insert(parse_quote!('_));
         }
         visit_mut::visit_receiver_mut(self, receiver);

@@ -37,10 +37,15 @@ impl Criu {
         match *self {}
     }
 
+    pub fn set_page_server(&mut self, _: String, _: i32) {
+        match *self {}
+    }
+
     setters! {
-        add_external cgroups_mode set_ext_unix_sk set_file_locks set_images_dir_fd set_leave_running
-        set_link_remap set_log_file set_log_level set_manage_cgroups set_orphan_pts_master set_pid
-        set_root set_shell_job set_tcp_established set_work_dir_fd
+        add_external cgroups_mode set_empty_net_ns set_ext_unix_sk set_file_locks set_images_dir_fd
+        set_leave_running set_link_remap set_log_file set_log_level set_manage_cgroups
+        set_orphan_pts_master set_pid set_root set_shell_job set_tcp_established
+        set_tcp_skip_in_flight set_work_dir_fd
     }
 }
 

@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Uid, fchown};
 use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, pipe_with};
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{DumpableBehavior, Resource, getrlimit, set_dumpable_behavior};
 use rustix::thread::CapabilitySet;
 use serde_json::Value;
 
@@ -31,6 +31,8 @@ use crate::disk::{read_json, write_json};
 use crate::info::Stream;
 use crate::wire::Failure;
 
+/// libcontainer's files for a container, in a directory below [`STATE`]. An exec needs both.
+pub(super) const STATE_FILES: [&str; 2] = ["state.json", "youki_config.json"];
 /// Directory in the bundle for libcontainer's state.
 pub(super) const STATE: &str = "state";
 const CONSOLE: &str = "console.sock";
@@ -105,11 +107,15 @@ pub(super) fn start(config: &ShimConfig, cgroups: &Hierarchies) -> Result<Runnin
     let late_binds = LateBinds::open(&config.late_binds)
         .map_err(|e| Failure::of_setup(format!("cannot open the source of a mount: {e}")))?;
     let (executed, executing) = pipe_with(PipeFlags::CLOEXEC).map_err(|e| failure_of(&e))?;
+    // The container's init is a copy of this process. libcontainer hides it from the container's other
+    // processes only if it joins a namespace.
+    set_dumpable_behavior(DumpableBehavior::NotDumpable).map_err(|e| failure_of(&e))?;
     let built = with_nests(&bundle, &config.nests, || {
         Ok(builder.as_init(&bundle).with_systemd(false).with_detach(true).build()?)
     });
     drop((cgroup_guard, executing));
-    let mut container = built.map_err(|e| failure_with_cause(&*e))?;
+    // A terminal comes by the console socket, so there is none here.
+    let (mut container, _) = built.map_err(|e| failure_with_cause(&*e))?;
     let pid = container.pid().map(|p| p.as_raw());
     let pid = pid.ok_or_else(|| Failure::of_setup("libcontainer gave no process id"))?;
     if config.isolated {

@@ -17,7 +17,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-use super::container::{STATE, failure_of, listen, pipe_of, uid_of};
+use super::container::{STATE, STATE_FILES, failure_of, listen, pipe_of, uid_of};
 use super::control::Shared;
 use super::helper::{ADAPTED, CONSOLE, PROCESS, Status};
 use super::notes::note;
@@ -79,8 +79,9 @@ impl Directory {
         // libcontainer leaves a socket behind for each exec. With a copy of its state here, the
         // sockets are deleted with this directory.
         fs::create_dir(self.path.join(id))?;
-        let state = Path::new(STATE).join(id).join("state.json");
-        fs::copy(state, self.path.join(id).join("state.json"))?;
+        for name in STATE_FILES {
+            fs::copy(Path::new(STATE).join(id).join(name), self.path.join(id).join(name))?;
+        }
         let process = serde_json::to_vec(&request.process)?;
         // The helper writes a file of the same size later. Writing it now reserves the space.
         [PROCESS, ADAPTED].iter().try_for_each(|name| fs::write(self.path.join(name), &process))

@@ -105,7 +105,7 @@ fn start(bundle: &Path, session: &Path) -> Result<(Pid, Option<OwnedFd>), Box<dy
         probe: pipe.as_ref().map(|(_, write)| write.as_raw_fd()),
         ..ContainerExecutor::default()
     };
-    let pid = ContainerBuilder::new(config.id, SyscallType::default())
+    let (pid, _) = ContainerBuilder::new(config.id, SyscallType::default())
         .with_root_path(&session)?
         .with_console_socket(terminal.then(|| session.join(CONSOLE)))
         .with_executor(executor)

@@ -12,7 +12,7 @@ use rustix::net::{Shutdown, shutdown};
 use shoal_common::{Durability, replace_file, unless_missing};
 use shoal_processes::deleted::{hold, is_missing};
 
-use super::container::{STATE, listen};
+use super::container::{STATE, STATE_FILES, listen};
 use super::session::SOCKET;
 use crate::disk::Dirs;
 use crate::seccomp::program;
@@ -41,7 +41,8 @@ impl KeptFiles {
         // Without its filter an exec would run unconfined, so the filter is restored first.
         let paths = [
             dirs.bundle.join(program::FILE),
-            state.join("state.json"),
+            state.join(STATE_FILES[0]),
+            state.join(STATE_FILES[1]),
             dirs.bundle.join("volumes.json"),
             dirs.container_in_memory(),
             dirs.bundle.join("config.json"),

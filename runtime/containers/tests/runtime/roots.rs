@@ -83,19 +83,19 @@ async fn an_image_cannot_place_a_mount_in_proc_or_over_the_root() {
 async fn a_link_that_appears_after_the_check_cannot_lead_a_mount_out_of_its_volume() {
     let home = Home::new();
     let shared = home.dir.path().join("shared");
-    for directory in ["cache", "proc/sys"] {
+    for directory in ["cache", "sys/fs"] {
         fs::create_dir_all(shared.join(directory)).unwrap();
     }
     // The shim starts after the check, so this wrapper stands for a container that wins the race.
-    let swap = r#"rmdir "$0/cache" && ln -s /proc/sys "$0/cache" && exec "$@""#;
+    let swap = r#"rmdir "$0/cache" && ln -s /sys/fs "$0/cache" && exec "$@""#;
     let mut config = home.config();
     let wrapper = ["/bin/sh", "-c", swap, shared.to_str().unwrap()];
     config.shim_command.splice(..0, wrapper.map(Into::into));
     let runtime = home.runtime_with(config).await;
     let mounts = vec![Mount::bind(&shared, "/data", false), Mount::tmpfs("/data/cache")];
-    let list = "grep -o '^tmpfs [a-z/]*proc/sys ' /proc/mounts";
+    let list = "grep -o '^tmpfs [a-z/]*sys/fs ' /proc/mounts";
     let output = run_to_end(&runtime, ContainerSpec { mounts, ..script("raced", list) }).await.1;
-    assert_eq!(output, "tmpfs /data/proc/sys \n");
+    assert_eq!(output, "tmpfs /data/sys/fs \n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,7 @@
 //! Rounds, with the receiver killed at each step.
 use super::{archive, change};
 use crate::{Clones, Digests, Pass, Receiver, Replica, Sender, inventory};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::{fs, os::unix::fs::FileExt, path::Path, process::Command};
 
 /// Returns the batches of a round's passes, and the archive of its moment.

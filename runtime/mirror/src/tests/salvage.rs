@@ -1,7 +1,7 @@
 //! Later rounds whose connection breaks.
 use super::archive;
 use crate::{Digests, Pass, Replica, Salvage, Salvaged, Sender, inventory};
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::{fs, os::unix::fs::FileExt, path::PathBuf, slice};
 use tempfile::TempDir;
 

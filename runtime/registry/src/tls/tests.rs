@@ -58,7 +58,7 @@ fn server(
     (chain, key): (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>),
     clients: Option<&CertifiedIssuer<'static, KeyPair>>,
 ) -> ServerConfig {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(shoal_common::tls::provider());
     let builder = ServerConfig::builder_with_provider(provider.clone());
     let builder = builder.with_safe_default_protocol_versions().unwrap();
     let builder = match clients {
@@ -125,7 +125,7 @@ fn an_insecure_registry_may_have_a_certificate_of_version_1() {
     let mut old = chain[0].to_vec();
     let version = old.windows(5).position(|field| field == [0xa0, 3, 2, 1, 2]).unwrap();
     old[version + 4] = 0;
-    let signer = ring::sign::any_supported_type(&key).unwrap();
+    let signer = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
     let shown = CertifiedKey::new(vec![old.into()], signer);
     let mut server = server((chain, key), None);
     server.cert_resolver = Arc::new(rustls::sign::SingleCertAndKey::from(shown));

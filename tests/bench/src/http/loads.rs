@@ -102,7 +102,7 @@ fn in_threads<T: Send>(work: impl Fn() -> anyhow::Result<T> + Sync) -> anyhow::R
 /// Makes a connection with a full handshake, and one request.
 pub(super) fn ask(ports: Ports) -> anyhow::Result<StreamOwned<ClientConnection, TcpStream>> {
     static CONFIG: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(shoal_common::tls::provider());
         let builder = ClientConfig::builder_with_provider(provider.clone());
         let builder = builder.with_protocol_versions(&[&rustls::version::TLS13]);
         let builder = builder.expect("ring has ciphers for it").dangerous();

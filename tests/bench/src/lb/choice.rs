@@ -5,7 +5,7 @@
 use super::ground::Ground;
 use crate::report::{Aim, Row};
 use anyhow::{Context as _, bail};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use shoal_lb::{BackendEntry, Caller, EndpointEntry, LbTable, VipEntry};
 use std::{
     cmp::Reverse,

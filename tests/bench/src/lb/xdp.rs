@@ -186,17 +186,17 @@ impl Programs {
                 to: [2, 0, 0, 0, 0, task as u8],
                 from: [2, 0, 0, 0, 0, 0],
             };
-            array::<XdpTask>(object, "XDP_TASKS")?.set(task, entry, 0)?;
+            array::<XdpTask>(object, "XDP_TASKS")?.set(task, &entry, 0)?;
         }
         let subset = MAX_SUBSETS - 1;
         for group in 0..TASKS.div_ceil(CANDIDATES) {
             let key = PortTasksKey { service: 1, subset: subset as u32, group };
             let tasks = std::array::from_fn(|at| (group * CANDIDATES + at as u32) % TASKS + 1);
             let value = PortTasks { service: 1, tasks };
-            hash::<PortTasksKey, PortTasks>(object, "PORT_TASKS")?.insert(key, value, 0)?;
+            hash::<PortTasksKey, PortTasks>(object, "PORT_TASKS")?.insert(&key, &value, 0)?;
         }
         let own = Address::v4(NODE.octets());
-        hash::<Address, u8>(object, "NODE_ADDRESSES")?.insert(own, 1_u8, 0)?;
+        hash::<Address, u8>(object, "NODE_ADDRESSES")?.insert(&own, &1_u8, 0)?;
         let mut bits = vec![0_u64; XDP_PORT_WORDS as usize];
         for port in PORT..PORT + SERVICES as u16 {
             let port = port.to_be_bytes();
@@ -206,13 +206,13 @@ impl Programs {
                 PublishedPort { service: 1, backends: TASKS, ..PublishedPort::default() };
             value.subsets[subset] = PortSubset { until: SUBSET_RANGE, count: TASKS };
             hash::<PortKey, PublishedPort>(object, "PORTS")?.insert(
-                PortKey::new(port, 6),
-                value,
+                &PortKey::new(port, 6),
+                &value,
                 0,
             )?;
         }
         for (word, bits) in (0..).zip(bits) {
-            array::<u64>(object, "XDP_PORTS")?.set(word, bits, 0)?;
+            array::<u64>(object, "XDP_PORTS")?.set(word, &bits, 0)?;
         }
         let key = [
             u32::from_ne_bytes(CLIENT.octets()),
@@ -220,27 +220,27 @@ impl Programs {
             u32::from(PORT.to_be()) << 16,
             6,
         ];
-        hash::<[u32; 4], u32>(&mut self.baseline, "KNOWN")?.insert(key, key[1], 0)?;
+        hash::<[u32; 4], u32>(&mut self.baseline, "KNOWN")?.insert(&key, &key[1], 0)?;
         Ok(())
     }
 
     /// Creates new connections, and makes them known if the case needs that.
     fn prepare(&mut self, case: &Case, run: usize) -> anyhow::Result<()> {
         for set in (0..XDP_FLOW_SETS).filter(|_| case.flags == ACK) {
-            array::<XdpFlowSet>(&mut self.xdp, "XDP_FLOWS")?.set(set, XdpFlowSet::default(), 0)?;
+            array::<XdpFlowSet>(&mut self.xdp, "XDP_FLOWS")?.set(set, &XdpFlowSet::default(), 0)?;
         }
         // A new secret makes all connections unknown. First packets then find a table full of other
         // connections.
         let seed = 0x1234_5678_9abc_def1_u64.wrapping_mul(run as u64 * 2 + 1);
         let config = XdpConfig { seed, address: NODE.octets(), mtu: 1_500 };
-        array::<XdpConfig>(&mut self.xdp, "XDP_CONFIG")?.set(0, config, 0)?;
+        array::<XdpConfig>(&mut self.xdp, "XDP_CONFIG")?.set(0, &config, 0)?;
         let variation = Variation {
             flows: case.flows,
             services: case.services.max(1),
             port: if case.services == 0 { 80 } else { PORT.into() },
             round: 0,
         };
-        array::<Variation>(&mut self.baseline, "VARIATION")?.set(0, variation, 0)?;
+        array::<Variation>(&mut self.baseline, "VARIATION")?.set(0, &variation, 0)?;
         self.measure("vary", case.flags, 1, case.expected()).context(case.what)?;
         if case.flags == ACK {
             self.run("vary", case.flags, case.flows * 2)?;

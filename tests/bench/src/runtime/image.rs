@@ -1,6 +1,6 @@
 //! The pulled image: 300 MB in 8 layers, with many small files and some large ones.
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use shoal_images::testimage::{busybox_layer, docker_archive};
 use shoal_tests::busybox;
 

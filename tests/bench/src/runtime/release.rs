@@ -7,7 +7,7 @@ use crate::{
     report::{Aim, Row, median},
 };
 use anyhow::ensure;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 use shoal_tests::{Cluster, Node};
 use std::{fs, time::Instant};

@@ -3,7 +3,7 @@
 use super::{image, registry::Registry};
 use crate::report::{Aim, Row, median};
 use anyhow::ensure;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use shoal_images::testimage::{busybox_layer, docker_archive};
 use shoal_tests::{Cluster, WEB_IMAGE, busybox, patiently, wait_for, web_image};
 use std::{

@@ -1,6 +1,6 @@
 //! Changes of a text by whole words and lines. Most of libFuzzer's changes of bytes only break its syntax.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 
 /// What parsers tend to disagree about, with `|` between them.
 const AWKWARD: &str = "\r|\n|\r\n|\t| |\0|\x0b|\u{a0}|\u{85}|\u{2028}|é|İ|\u{f723}|.|..|/|/../|\\|%|%2e|%2f|%5c|\

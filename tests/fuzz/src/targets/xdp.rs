@@ -31,7 +31,7 @@ enum Fate<'a> {
 }
 
 fn set<V: aya::Pod>(tables: &mut Tables, map: &str, index: u32, value: V) {
-    Array::try_from(tables.object.map_mut(map).unwrap()).unwrap().set(index, value, 0).unwrap();
+    Array::try_from(tables.object.map_mut(map).unwrap()).unwrap().set(index, &value, 0).unwrap();
 }
 
 fn start() -> Check {

@@ -2,7 +2,7 @@
 
 use super::Run;
 use crate::{faults::End, history::Rule};
-use rand::Rng as _;
+use rand::RngExt as _;
 use std::time::Duration;
 
 impl Run<'_> {

@@ -74,7 +74,7 @@ struct Options {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let options = Options::parse();
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = shoal_common::tls::provider().install_default();
     allow_files(options.count as u64)?;
     let counters = Arc::new(Counters::default());
     let states = Arc::new(Mutex::new(Vec::new()));

@@ -5,7 +5,7 @@ use crate::{
     status::advised,
 };
 use anyhow::ensure;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use shoal_common::effort::short_or_long;
 use shoal_model::Timestamp;
 use shoal_test_support::timing;

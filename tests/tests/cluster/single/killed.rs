@@ -9,7 +9,7 @@ use crate::{
     traces::{open_files, traces, wait_until_gone},
 };
 use anyhow::ensure;
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use serde_json::{Value, json};
 use shoal_common::effort::short_or_long;
 use shoal_tests::{Node, Response, WEB_IMAGE, patiently, wait_for};

@@ -6,7 +6,7 @@ use super::{
     listing::{DIRECTORY, Listing, SYMLINK},
 };
 use crate::{Error, messages::Stat};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::Read,

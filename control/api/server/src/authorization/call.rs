@@ -191,7 +191,12 @@ mod tests {
     #[test]
     fn only_json_without_passwords_is_shown() {
         let shows = |path: &str, kind: &'static str| {
-            shows_body(path, &[(header::CONTENT_TYPE, kind.parse().unwrap())].into_iter().collect())
+            shows_body(
+                path,
+                &[(header::CONTENT_TYPE, kind.as_bytes().try_into().unwrap())]
+                    .into_iter()
+                    .collect(),
+            )
         };
         assert!(shows("/v1.50/services/create", "application/json"));
         assert!(shows("/volumes/create", "Application/JSON; charset=utf-8"));

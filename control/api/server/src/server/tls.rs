@@ -3,7 +3,6 @@
 use parking_lot::{Mutex, MutexGuard};
 use rustls::{
     RootCertStore, ServerConfig,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::WebPkiClientVerifier,
 };
@@ -157,7 +156,7 @@ impl TlsFiles {
     }
 
     fn read(&self, takes_tokens: bool) -> io::Result<Arc<ServerConfig>> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(shoal_common::tls::provider());
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?;

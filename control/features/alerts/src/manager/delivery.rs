@@ -55,7 +55,7 @@ impl Delivery {
             None => client.get(url.clone()),
         };
         for (name, value) in request.headers {
-            builder = builder.header(name, value);
+            builder = builder.header(name, value.as_bytes());
         }
         let built = builder.timeout(TIMEOUT).build().map_err(failed)?;
         let secrets = Secrets::new(&url, built.headers());

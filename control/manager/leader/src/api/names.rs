@@ -1,5 +1,5 @@
 //! Random names for services that were created without a name.
-use rand::Rng;
+use rand::RngExt;
 
 const FIRST: [&str; 16] = [
     "amber", "brisk", "calm", "deep", "eager", "fresh", "gentle", "hardy", "ivory", "jolly",

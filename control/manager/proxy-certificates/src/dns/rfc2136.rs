@@ -41,7 +41,8 @@ pub(super) async fn update(
 ) -> Result<(), String> {
     let (server, name) = (wire::address(server).await?, wire::name(name)?);
     let zone = zone(server, &name).await?;
-    let text = RData::TXT(TXT::new(vec![value.to_owned()]));
+    let text = TXT::try_new([value.as_bytes()].into_iter()).map_err(|error| error.to_string())?;
+    let text = RData::TXT(text);
     let records = RecordSet::from(Record::from_rdata(name, TTL, text));
     let mut message = match change {
         Change::Add => update_message::append(records, zone.clone(), false, false),

@@ -49,7 +49,7 @@ impl Proxy {
         let plain =
             serve(Router::new().route("/.well-known/acme-challenge/{t}", get(answer))).await;
 
-        let builder = ServerConfig::builder_with_provider(ring::default_provider().into());
+        let builder = ServerConfig::builder_with_provider(shoal_common::tls::provider().into());
         let builder = builder.with_safe_default_protocol_versions().unwrap();
         let mut config = builder.with_no_client_auth().with_cert_resolver(proxy.clone());
         config.alpn_protocols = vec![b"acme-tls/1".to_vec()];

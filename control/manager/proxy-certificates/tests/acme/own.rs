@@ -32,6 +32,10 @@ async fn openssl_accepts_what_the_own_ca_signs_and_its_key_reaches_no_proxy() {
     assert!(cluster.statuses().iter().all(|status| status.source == "own CA"));
     let root = shoal_proxy_certificates::own_root(&cluster.state.lock().unwrap().records).unwrap();
     assert!(!root.contains("KEY"));
+    for pem in all.values() {
+        let key = rcgen::KeyPair::from_pem(&pem.key).unwrap();
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("root"), root).unwrap();
     let names = ["-verify_hostname a.shop.lan -verify_ip 10.0.0.1", "-verify_hostname other.lan"];

@@ -55,7 +55,7 @@ impl Disk {
         drop(self.all_in_database()?);
         let table = self.database.begin_read()?.open_table(LOG)?;
         let (mut entries, mut bytes) = (Vec::new(), 0);
-        for row in table.range::<u64>(range)? {
+        for row in table.range(range)? {
             let (index, record) = row?;
             bytes += record.value().len();
             entries.push(self.open_entry(index.value(), record.value())?);
@@ -207,6 +207,6 @@ impl Disk {
 }
 
 fn encode_entry(entry: &Entry) -> Result<Vec<u8>, DiskError> {
-    postcard::to_stdvec(entry)
+    postcard::to_vec(entry)
         .map_err(|source| DiskError::Format { what: "log entry", source: source.into() })
 }

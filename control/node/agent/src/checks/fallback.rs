@@ -3,7 +3,7 @@
 //! An overload or the loss of the managers starts this on every node at once, so its budget does
 //! not depend on the number of nodes. The most urgent nodes get streams. The others are polled in
 //! turn, in an order that differs from node to node.
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use shoal_common::Backoff;
 use shoal_network::{CheckingNode, Urgency};
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};

@@ -140,7 +140,7 @@ impl Seeding {
         let mut volume = SeededVolume::open(&path)?;
         if let Some((image, seed)) = image.zip(self.seed.as_ref()) {
             // The name depends on the volume alone, so the next attempt cleans up after a crash.
-            let snapshot = &format!("{:x}.seed", Sha256::digest(&self.volume));
+            let snapshot = &format!("{}.seed", hex::encode(Sha256::digest(&self.volume)));
             store.release(snapshot)?;
             let source = store.prepare_files(&image, snapshot)?.join(ROOT);
             let conflicts = volume.apply(&self.service, &seed.id, &source);

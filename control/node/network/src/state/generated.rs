@@ -19,7 +19,7 @@ use crate::{
 };
 use host::{GUARDED, Host, subnet_of};
 use ipnetwork::IpNetwork;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 use shoal_decisions::traffic::Silence;
 use shoal_lb::{Post, Role};
 use shoal_links::{HOST_VETH, HOST_VETH_PEER, RuleSet, host_ifname};

@@ -7,7 +7,6 @@ use crate::{
 use rustls::{
     CertificateError, Error, OtherError, RootCertStore,
     client::verify_server_cert_signed_by_trust_anchor,
-    crypto::ring,
     pki_types::{CertificateDer, UnixTime},
     server::{ParsedCertificate, WebPkiClientVerifier},
 };
@@ -68,7 +67,7 @@ pub(crate) fn check_usable(
     now: UnixTime,
 ) -> Result<(), Error> {
     check_root(root, now)?;
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(shoal_common::tls::provider());
     let roots = Arc::new(store(root).map_err(|e| refused("cluster's root certificate", e))?);
     let algorithms = provider.signature_verification_algorithms.all;
     let parsed = ParsedCertificate::try_from(certificate)?;

@@ -7,7 +7,6 @@ use super::{
 use crate::{NODE_VALIDITY, NodeCertificate, NodeKey, RootCa, Trust};
 use rustls::{
     client::danger::ServerCertVerifier,
-    crypto::ring,
     pki_types::{ServerName, UnixTime},
     server::danger::ClientCertVerifier,
 };
@@ -33,7 +32,7 @@ fn after(d: Duration) -> UnixTime {
 /// A server's verdict on a client, in cluster `c`.
 fn server_verdict(ca: &RootCa, client: &NodeCertificate, now: UnixTime) -> String {
     let server = node(ca, Role::Manager, "c", BEGIN);
-    let verifier = NodesOnly::new(&server, Arc::new(ring::default_provider())).unwrap();
+    let verifier = NodesOnly::new(&server, Arc::new(shoal_common::tls::provider())).unwrap();
     let (leaf, others) = client.shown().split_first().unwrap();
     match verifier.verify_client_cert(leaf, others, now) {
         Ok(_) => "ok".to_owned(),
@@ -58,7 +57,7 @@ fn peer_verdict(
         cluster_id: Some("c".to_owned()),
         node_id: wanted.map(str::to_owned),
         workers: false,
-        provider: Arc::new(ring::default_provider()),
+        provider: Arc::new(shoal_common::tls::provider()),
     };
     let name = ServerName::try_from("ignored").unwrap();
     let (leaf, others) = server.shown().split_first().unwrap();
@@ -135,7 +134,7 @@ fn while_the_root_is_rotated_every_stage_believes_every_other_and_afterwards_the
     for (trust, expected) in table {
         let base = [&old, &new].map(|ca| node(ca, Role::Manager, "c", BEGIN));
         let own = base.iter().find_map(|own| own.trusting(trust.clone()).ok()).unwrap();
-        let verifier = NodesOnly::new(&own, Arc::new(ring::default_provider())).unwrap();
+        let verifier = NodesOnly::new(&own, Arc::new(shoal_common::tls::provider())).unwrap();
         for (certificate, believed) in shown.iter().zip(expected) {
             let verdict = peer_verdict(trust, certificate, None, after(DAY));
             assert_eq!(verdict == "ok", believed, "client: {verdict}");

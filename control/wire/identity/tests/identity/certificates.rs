@@ -72,7 +72,7 @@ fn a_node_certificate_names_node_role_and_cluster_for_90_days() {
 #[test]
 fn what_a_request_asks_for_beyond_its_key_is_ignored() {
     let cluster = TestCluster::new();
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = CertificateParams::new(vec!["evil.example".to_owned()]).unwrap();
     params.distinguished_name.push(rcgen::DnType::CommonName, "someone-else");
     params.distinguished_name.push(rcgen::DnType::OrganizationalUnitName, "swarm-manager");

@@ -55,7 +55,7 @@ fn now() -> Timestamp {
 
 /// The server's own certificate, for 127.0.0.1, by the root.
 fn own(root: &RootCa) -> (CertificateDer<'static>, PrivateKeyDer<'static>) {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::ExplicitNoCa;
     params.subject_alt_names.push(SanType::IpAddress(IpAddr::V4(Ipv4Addr::LOCALHOST)));
@@ -80,13 +80,13 @@ impl Cfssl {
             let pem = ca.certificate().pem();
             roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap();
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(shoal_common::tls::provider());
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
         Cfssl::serve(root, clients.build().unwrap()).await
     }
 
     async fn serve(root: &RootCa, clients: Arc<dyn ClientCertVerifier>) -> Cfssl {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(shoal_common::tls::provider());
         let (certificate, key) = own(root);
         let tls = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -1,5 +1,5 @@
 use super::*;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use shoal_judge::{Symptom, Verdict};
 use std::{cmp::Reverse, collections::BinaryHeap};
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::cores::targets::masked;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 /// What hyper gets of bytes that come in parts of this size. `look` is told how many it has got.
 fn passed(sent: &[u8], step: usize, mut look: impl FnMut(&[u8], usize) -> Verdict) -> Vec<u8> {

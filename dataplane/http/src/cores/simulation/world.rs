@@ -5,7 +5,7 @@ use crate::cores::{
     overload::{Decision, Ending, Limiter, Pass, QUEUE_TIME, Ticket},
     standing::Standing,
 };
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use shoal_routes::MaxRequests;
 use std::{
     cell::{Cell, RefCell},

@@ -249,7 +249,7 @@ fn a_half_full_cache_grows_and_the_version_before_gets_it_at_full_size() {
         let mut cache = sockets(dir(bench));
         for socket in 0..u64::from(small / 2) {
             let key = UdpForwardKey { socket, ..UdpForwardKey::default() };
-            cache.insert(key, UdpForward::default(), 0).unwrap();
+            cache.insert(&key, &UdpForward::default(), 0).unwrap();
         }
         lb.prepare_for_next_daemon().unwrap();
         let earlier = bench.config.bpf_root.join("v8");
@@ -285,7 +285,7 @@ fn log_of_growth(bench: &Bench, entries: fn(u32) -> u32) -> String {
     let mut cache = HashMap::try_from(Map::LruHashMap(map)).unwrap();
     for socket in 0..u64::from(entries(info(bench, "UDP_FORWARD").max_entries())) {
         let key = UdpForwardKey { socket, ..UdpForwardKey::default() };
-        cache.insert(key, UdpForward::default(), 0).unwrap();
+        cache.insert(&key, &UdpForward::default(), 0).unwrap();
     }
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(log.reopen().unwrap());

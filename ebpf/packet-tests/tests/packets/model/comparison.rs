@@ -257,9 +257,9 @@ impl Comparison<'_> {
         let until = monotonic() + 50_000_000_000;
         let verdict = Ejection { until, share, symptom, ..Ejection::default() };
         let maps = &mut self.kernel.maps;
-        maps.ejected.insert(EjectedKey::of_task(*task), verdict, 0).expect("written");
+        maps.ejected.insert(&EjectedKey::of_task(*task), &verdict, 0).expect("written");
         let relevant_until = maps.program_maps.ejected_until.get(&0, 0).expect("readable");
-        maps.program_maps.ejected_until.set(0, until.max(relevant_until), 0).expect("written");
+        maps.program_maps.ejected_until.set(0, &until.max(relevant_until), 0).expect("written");
     }
 
     /// Changes the load that other nodes put on a task.
@@ -270,7 +270,7 @@ impl Comparison<'_> {
         let mut map: Array<_, CountedTask> = Array::try_from(map).expect("an array");
         let mut counted = map.get(index, 0).expect("readable");
         counted.stats.others = load.into();
-        map.set(*index, counted, 0).expect("written");
+        map.set(*index, &counted, 0).expect("written");
     }
 
     /// Makes all entries of the programs' maps older.
@@ -291,15 +291,15 @@ impl Comparison<'_> {
         let program_maps = &mut self.kernel.maps.program_maps;
         for (key, flow) in flows {
             let flow = Flow { seen: earlier(flow.seen), ..flow };
-            program_maps.flows.insert(key, flow, 0).expect("changed");
+            program_maps.flows.insert(&key, &flow, 0).expect("changed");
         }
         for (key, flow) in half_open {
             let flow = Flow { seen: earlier(flow.seen), ..flow };
-            program_maps.half_open.insert(key, flow, 0).expect("changed");
+            program_maps.half_open.insert(&key, &flow, 0).expect("changed");
         }
         for (key, ports) in fragments {
             let ports = FragmentPorts { seen: earlier(ports.seen), ..ports };
-            program_maps.fragments.insert(key, ports, 0).expect("changed");
+            program_maps.fragments.insert(&key, &ports, 0).expect("changed");
         }
         for (key, attempt) in attempts {
             let attempt = Attempt { since: earlier(attempt.since), ..attempt };
@@ -307,18 +307,18 @@ impl Comparison<'_> {
         }
         for (key, kept) in affinities {
             let kept = Affinity { seen: earlier(kept.seen), ..kept };
-            program_maps.affinities.insert(key, kept, 0).expect("changed");
+            program_maps.affinities.insert(&key, &kept, 0).expect("changed");
         }
         for (key, at) in expected_replies {
-            program_maps.expected_replies.insert(key, earlier(at), 0).expect("changed");
+            program_maps.expected_replies.insert(&key, &earlier(at), 0).expect("changed");
         }
         for (key, since) in waiting {
-            program_maps.waiting.insert(key, earlier(since), 0).expect("changed");
+            program_maps.waiting.insert(&key, &earlier(since), 0).expect("changed");
         }
-        program_maps.ejected_until.set(0, earlier(ejected_until), 0).expect("changed");
+        program_maps.ejected_until.set(0, &earlier(ejected_until), 0).expect("changed");
         for (key, e) in ejected {
             let ejection = Ejection { at: earlier(e.at), until: earlier(e.until), ..e };
-            self.kernel.maps.ejected.insert(key, ejection, 0).expect("changed");
+            self.kernel.maps.ejected.insert(&key, &ejection, 0).expect("changed");
         }
     }
 }

@@ -48,7 +48,7 @@ impl Kernel {
         let mut maps = Maps::take(&node.tables.object).expect("all maps");
         for (state, _, seconds) in CONNECTION_STATES {
             let timeout = u64::from(seconds) * 1_000_000_000;
-            maps.program_maps.timeouts.set(state as u32, timeout, 0).expect("written");
+            maps.program_maps.timeouts.set(state as u32, &timeout, 0).expect("written");
         }
         let contents = maps.read().expect("readable");
         Kernel { node, maps, contents }
@@ -73,7 +73,7 @@ impl Kernel {
             };
         }
         clear!(flows half_open fragments udp_forward udp_reverse affinities round_robin expected_replies waiting);
-        program_maps.ejected_until.set(0, 0, 0).expect("written");
+        program_maps.ejected_until.set(0, &0, 0).expect("written");
         for key in self.maps.ejected.keys().collect::<Vec<_>>().into_iter().flatten() {
             let _ = self.maps.ejected.remove(&key);
         }
@@ -98,7 +98,7 @@ impl Kernel {
             for address in [family.outside(1).into(), family.outside(9).into()] {
                 let open = ResolvedKey::at(service, address, ANY_PORT);
                 for key in [open, ResolvedKey::of_name(service, address)] {
-                    maps.resolved.insert(key, value, 0).expect("written");
+                    maps.resolved.insert(&key, &value, 0).expect("written");
                 }
             }
         }

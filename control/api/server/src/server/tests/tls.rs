@@ -5,7 +5,6 @@ use hyper::client::conn::http2;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::ring,
     pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, ServerName},
 };
 use shoal_test_support::PATIENCE;
@@ -63,7 +62,7 @@ impl TlsServer {
     ) -> io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         roots.add(authority.der().clone()).unwrap();
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(shoal_common::tls::provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots);

@@ -196,7 +196,10 @@ fn kind(middleware: &Middleware) -> String {
 fn headers(given: &[String]) -> Parsed<HeaderMap> {
     let parse = |header: &String| {
         let pair = header.split_once(':').and_then(|(name, value)| {
-            Some((name.trim().parse::<HeaderName>().ok()?, value.trim().parse().ok()?))
+            Some((
+                name.trim().parse::<HeaderName>().ok()?,
+                value.trim().as_bytes().try_into().ok()?,
+            ))
         });
         pair.ok_or_else(|| format!("{header:?} is not a header: specify NAME: VALUE"))
     };

@@ -1,5 +1,5 @@
 //! The project's Compose file, and the edits to it.
-use rand::{Rng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, rngs::SmallRng, seq::IndexedRandom as _};
 use serde_json::json;
 use shoal_stackfile::TypedStack;
 

@@ -1,6 +1,6 @@
 //! One of a team's stacks: where its project is, and what its file says.
 use super::{project::TARGET, world::NODES};
-use rand::{Rng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, rngs::SmallRng, seq::IndexedRandom as _};
 use serde_json::json;
 use shoal_stackfile::TypedStack;
 

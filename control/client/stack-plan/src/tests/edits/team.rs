@@ -9,7 +9,7 @@ use super::{
     world::{NODES, Place, World},
 };
 use crate::{Request, Resolve, plan};
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use shoal_decisions::{HealthReports, cluster_status};
 use shoal_model::{Fault, data::DeletionRequest, docker::ServiceSpec};
 use std::collections::BTreeSet;

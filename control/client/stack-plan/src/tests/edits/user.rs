@@ -5,7 +5,7 @@ use super::{
     world::{World, identity},
 };
 use crate::{Plan, PlanError, Request, Resolve, Spec as _, plan};
-use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 use shoal_bind_mounts::{Objections, PlanError::Stopped, Rule};
 use shoal_decisions::conversion::ConvertError;
 use shoal_labels::BACKUP;
