@@ -173,8 +173,9 @@ fn main() -> ExitCode {
         }
         .map(|()| ExitCode::SUCCESS)
     });
-    // A blocking read of standard input (exec -i) must not delay the exit.
-    runtime.shutdown_background();
+    // A blocking read of standard input (exec -i) must not delay the exit. And after a shutdown, a task
+    // that returns from `block_in_place` would panic at its next timer.
+    std::mem::forget(runtime);
     result.unwrap_or_else(|error| fail(&error))
 }
 
