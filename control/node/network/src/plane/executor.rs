@@ -31,6 +31,8 @@ struct Executor<'a> {
     change_log: ChangeLog,
     /// Indexes of the veths that have got a route to the proxies.
     routed_veths: BTreeSet<u32>,
+    /// Whether `shoal net` had a newer table than the last update.
+    is_behind: bool,
     ticks: u64,
 }
 
@@ -101,6 +103,7 @@ impl<'a> Executor<'a> {
             part: None,
             change_log: ChangeLog::default(),
             routed_veths: BTreeSet::new(),
+            is_behind: false,
             ticks: 0,
         }
     }
@@ -138,10 +141,14 @@ impl<'a> Executor<'a> {
             core.publish_cut_off();
             let error = core.read().last_error.clone();
             match error {
-                Some(error) if self.plane.errors.is_new("update", &error) => {
-                    tracing::error!("cannot update the data plane; trying again: {error}");
+                Some(error) if !self.plane.errors.is_new("update", &error) => {}
+                // The last process may have ended before it saved its table.
+                Some(error) if std::mem::take(&mut self.is_behind) => {
+                    tracing::warn!("the data plane waits for the leader's table: {error}");
                 }
-                Some(_) => {}
+                Some(error) => {
+                    tracing::error!("cannot update the data plane; trying again: {error}")
+                }
                 None => self.plane.errors.clear("update"),
             }
         }
@@ -196,7 +203,10 @@ impl<'a> Executor<'a> {
             Step::LoosenEgress => {
                 plane.with_lb(|lb| lb.destinations().loosen(egress)).context(POLICIES)?
             }
-            Step::Net => update_net(plane, next, of_tasks).await.context("shoal net")?,
+            Step::Net => {
+                self.is_behind = next.generation < plane.net_status().generation;
+                update_net(plane, next, of_tasks).await.context("shoal net")?;
+            }
             Step::EnforceEgress => {
                 block_in_place(|| plane.with_lb(|lb| lb.enforce_destinations(egress)))
                     .context(POLICIES)?;
