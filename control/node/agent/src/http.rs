@@ -13,7 +13,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 use tokio::{
-    sync::watch,
+    sync::{Mutex, watch},
     time::{sleep, timeout},
 };
 use tonic::transport::Channel;
@@ -39,6 +39,9 @@ pub(crate) struct HttpCopy {
     directory: PathBuf,
     /// `None` while the node has none.
     entries: watch::Sender<Option<Entries>>,
+    /// Held while this copy and the proxy's are changed. If they differed, the leader would take the
+    /// proxy for current, and send nothing.
+    changing: Mutex<()>,
 }
 
 impl HttpCopy {
@@ -49,18 +52,25 @@ impl HttpCopy {
         if let Some(entries) = &entries {
             plane.set_proxy_entries(entries.clone()).await;
         }
-        Arc::new(HttpCopy { plane, directory, entries: watch::Sender::new(entries) })
+        Arc::new(HttpCopy {
+            plane,
+            directory,
+            entries: watch::Sender::new(entries),
+            changing: Mutex::default(),
+        })
     }
 
     /// Saves the entries when they change, and forgets them when the node is to run no proxy. Never returns.
     pub(crate) async fn save(self: Arc<Self>) {
         let (mut entries, mut report) = (self.entries.subscribe(), self.plane.proxy_report());
         loop {
+            let changing = self.changing.lock().await;
             if report.borrow_and_update().is_wanted == Some(false)
                 && self.entries.send_if_modified(|entries| entries.take().is_some())
             {
                 self.plane.set_proxy_entries(Entries::new()).await;
             }
+            drop(changing);
             tokio::select! {
                 _ = report.changed() => continue,
                 _ = entries.changed() => {}
@@ -137,6 +147,7 @@ impl HttpCopy {
 
     /// Returns the epoch and the version that are in force then.
     async fn take(&self, answer: HttpEntries) -> Result<(u64, u64)> {
+        let _changing = self.changing.lock().await;
         let before = self.entries.borrow().clone().unwrap_or_default();
         let mut entries = Entries::new();
         for key in answer.kept {
