@@ -133,7 +133,8 @@ impl Files {
         let mut options = OpenOptions::new();
         let mut file =
             options.create(true).append(true).read(true).mode(0o600).open(self.path(0))?;
-        let (length, mut last) = (file.metadata()?.len(), *b"\n");
+        let length = file.metadata()?.len();
+        let mut last = *b"\n";
         match length.checked_sub(1) {
             Some(end) => file.read_exact_at(&mut last, end)?,
             None => File::open(&self.directory)?.sync_all()?,

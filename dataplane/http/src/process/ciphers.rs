@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn the_key_exchange_agrees_with_ring_s_and_refuses_bad_keys() {
         let start = || provider().kx_groups[0].start().unwrap();
-        let (ours, theirs) = (start(), rustls::crypto::ring::kx_group::X25519.start().unwrap());
+        let ours = start();
+        let theirs = rustls::crypto::ring::kx_group::X25519.start().unwrap();
         let keys = [ours.pub_key().to_vec(), theirs.pub_key().to_vec()];
         let secrets = [ours.complete(&keys[1]).unwrap(), theirs.complete(&keys[0]).unwrap()];
         assert_eq!(secrets[0].secret_bytes(), secrets[1].secret_bytes());
