@@ -61,6 +61,7 @@ pub mod previews;
 mod privileges;
 mod progress;
 pub mod protection;
+mod protocol;
 mod readiness;
 mod reconnect;
 mod rows;
@@ -162,6 +163,7 @@ pub use privileges::{Gpus, PRIVILEGE_LABELS, Privileges, parse_allowance};
 pub use progress::{
     JobStatus, Mode, ScheduleStatus, ServiceTaskCounts, UpdateFailure, UpdateState, UpdateStatus,
 };
+pub use protocol::{PROTOCOL_HEADER, ProtocolFeature, ProtocolLevel};
 pub use readiness::{Expectation, MAX_AWAITED_PORTS, START_TIMEOUT_LABEL};
 pub use reconnect::{manager_timeout, max_reconnect_interval, reconnect_spread};
 pub use rows::{
