@@ -3,7 +3,6 @@
 use crate::{
     StrayAddresses,
     addresses::{FixedVips, Pools, Shortage, release},
-    filters::{knows_handover, takes_tasks},
     fixed_addresses::is_at,
     ports::{PortError, Ports},
     spec::network_of,
@@ -387,12 +386,6 @@ fn can_inherit_address(state: &State, task: &Task, network: &str) -> bool {
     let holds_one = |old: &Task| old.networks.iter().any(|held| held.network_id == network);
     state.predecessor(task).is_some_and(|old| old.is_wanted() && holds_one(old))
         && state.networks.contains_key(network)
-        && !has_older_nodes(state)
-}
-
-/// A node of 0.5 would create the container without the missing networks.
-fn has_older_nodes(state: &State) -> bool {
-    state.nodes.values().any(|node| takes_tasks(node) && !knows_handover(node))
 }
 
 /// Gives a successor all of its missing addresses, or none.
@@ -462,14 +455,6 @@ fn wanted_networks(
         }
     }
     wanted
-}
-
-/// Whether older nodes keep a task from being prepared until `other` has freed its address.
-pub(crate) fn lacks_address_of(state: &State, task: &Task, other: &Task) -> bool {
-    task.status.state == TaskState::New
-        && !task.status.err.is_empty()
-        && other.networks.iter().any(|held| task.status.err == exhausted(state, &held.network_id))
-        && has_older_nodes(state)
 }
 
 /// The text has no countdown, because each change of it is a write to the store.

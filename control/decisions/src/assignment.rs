@@ -70,7 +70,7 @@ pub(crate) fn data_path_port(state: &State, node: &shoal_model::Node) -> u16 {
 
 /// See [`TablePeer::drain_addr`].
 pub(crate) fn drain_addr(node: &shoal_model::Node) -> Option<SocketAddr> {
-    node.description.as_ref().filter(|said| said.knows_drains)?.control_addr
+    node.description.as_ref()?.control_addr
 }
 
 /// See [`TablePeer::other_endpoints`]. No router translates this address, so its port is the cluster's.

@@ -20,7 +20,6 @@ pub use contents::{
     accept, images, is_far_smaller, record_replaced_host, record_restored, record_saved,
     stopped_services,
 };
-pub use data::knows_sets;
 pub use findings::{findings, overview};
 pub use order::{
     future_warning, highest_sequence, known_sequence, next_sequence, order_unnumbered,
@@ -32,7 +31,7 @@ pub use revived::revived;
 pub use sets::{restorable, saved_with, with_siblings};
 pub use succession::under_present_names;
 
-use crate::protection::{self, Kind, check_managers};
+use crate::protection::{self, Kind};
 use contents::is_stopped;
 use retention::is_in_doubt;
 use shoal_labels::{BACKUP, BACKUP_EXCLUDE};
@@ -103,7 +102,6 @@ pub fn settings(state: &State) -> Option<Settings> {
 /// # Errors
 /// If they are incomplete or not understood.
 pub fn enabled(state: &State, change: Enable) -> Result<Settings, String> {
-    check_managers(state, "a scheduled backup")?;
     let (repository, schedule, keep) = match settings(state) {
         Some(present) => (Some(present.repository), present.state, present.keep),
         None => (None, "@daily".to_owned(), String::new()),
@@ -124,20 +122,17 @@ pub(crate) fn has_backups(service: &Service) -> bool {
 ///
 /// # Errors
 /// The message for the user.
-pub fn check_labels(state: &State, spec: &docker::ServiceSpec) -> Result<(), String> {
+pub fn check_labels(spec: &docker::ServiceSpec) -> Result<(), String> {
     let policy = BackupPolicy::parse(&spec.labels).map_err(|error| error.to_string())?;
     if let Some(path) = data::excluded(spec).find(|path| !path.starts_with('/')) {
         return Err(format!(
             "invalid label {BACKUP_EXCLUDE}: {path} is not a path in the container"
         ));
     }
-    if policy.is_none() {
+    if policy.is_none() || may_have_unnamed_data(spec) {
         return Ok(());
     }
-    if may_have_unnamed_data(spec) {
-        return check_managers(state, &format!("label {BACKUP}"));
-    }
-    protection::check_service(state, spec, BACKUP)
+    protection::check_service(spec, BACKUP)
 }
 
 /// Whether the service has a host path or an anonymous volume to save. Without any writable mount its

@@ -9,7 +9,7 @@ use shoal_model::{
     Availability, Load, Node, NodeState, Plugin, PluginKind, PortAddresses, Privileges,
     PublishedPort, State, Task,
     bugs::{self, Bug},
-    docker, has_egress_policy, host_mode_ports,
+    docker, host_mode_ports,
 };
 use std::{borrow::Cow, fmt, sync::Arc};
 
@@ -31,8 +31,6 @@ pub(crate) struct Filters {
 pub(crate) struct NodeRequirements {
     plugins: Vec<Plugin>,
     privileges: Privileges,
-    has_port_addresses: bool,
-    has_egress_policy: bool,
     /// `None` if one is invalid; then no node satisfies them.
     constraints: Option<Vec<Constraint>>,
     /// Operating system and machine; `None` matches any.
@@ -48,8 +46,6 @@ pub(crate) enum Refusal {
     Constraint,
     Platform,
     Privilege,
-    PortAddresses,
-    EgressPolicy,
     HostPort,
     MaxReplicas,
 }
@@ -68,9 +64,6 @@ impl Filters {
             requirements: Arc::new(NodeRequirements {
                 plugins: plugins(state, task),
                 privileges: Privileges::of(&task.spec).unwrap_or_default(),
-                has_port_addresses: service
-                    .is_some_and(|s| PortAddresses::label(&s.spec).is_some()),
-                has_egress_policy: service.is_some_and(|s| has_egress_policy(&s.spec)),
                 constraints: constraints.iter().map(|c| Constraint::parse(c).ok()).collect(),
                 platforms: placement
                     .and_then(|p| p.platforms.as_deref())
@@ -180,14 +173,6 @@ impl NodeRequirements {
             Some(Refusal::Platform)
         } else if self.privileges.missing_on(node).is_some() {
             Some(Refusal::Privilege)
-        } else if self.has_port_addresses
-            && !node.description.as_ref().is_some_and(|d| d.knows_port_addresses)
-        {
-            Some(Refusal::PortAddresses)
-        } else if self.has_egress_policy
-            && !node.description.as_ref().is_some_and(|d| d.knows_egress_policies)
-        {
-            Some(Refusal::EgressPolicy)
         } else {
             None
         }
@@ -233,11 +218,6 @@ pub(crate) fn takes_tasks(node: &Node) -> bool {
     node.status.state == NodeState::Ready
         && (node.availability == Availability::Active || bugs::active(Bug::IgnoreDrain))
         && node.overlay.address.is_some()
-}
-
-/// Whether the node's version can prepare a task without creating its container.
-pub(crate) fn knows_handover(node: &Node) -> bool {
-    node.description.as_ref().is_none_or(|description| description.knows_handover)
 }
 
 /// Drivers for the task's networks, volumes and log.
@@ -306,15 +286,13 @@ impl fmt::Display for Refusals {
 }
 
 impl Refusal {
-    const ALL: [Refusal; 10] = [
+    const ALL: [Refusal; 8] = [
         Refusal::NotReady,
         Refusal::Resources,
         Refusal::Plugin,
         Refusal::Constraint,
         Refusal::Platform,
         Refusal::Privilege,
-        Refusal::PortAddresses,
-        Refusal::EgressPolicy,
         Refusal::HostPort,
         Refusal::MaxReplicas,
     ];
@@ -329,10 +307,6 @@ impl Refusal {
             Refusal::Constraint => format!("scheduling constraints not satisfied on {nodes}"),
             Refusal::Platform => format!("unsupported platform on {nodes}"),
             Refusal::Privilege => format!("device or privilege missing or not allowed on {nodes}"),
-            Refusal::PortAddresses => {
-                format!("version too old for a port at one address on {nodes}")
-            }
-            Refusal::EgressPolicy => format!("version too old for an egress policy on {nodes}"),
             Refusal::HostPort => format!("host-mode port already in use on {nodes}"),
             Refusal::MaxReplicas => "max replicas per node limit exceed".to_owned(),
         }

@@ -8,10 +8,7 @@ mod tests;
 
 pub use conflicts::{ConflictCheck, Request, Round};
 
-use crate::{
-    diagnosis::{finding, list},
-    protection::{check_managers, check_version},
-};
+use crate::diagnosis::{finding, list};
 use shoal_model::{
     Availability, Change, Fault, Finding, Node, NodeState, Severity, State,
     bugs::{self, Bug},
@@ -39,7 +36,6 @@ pub type Reports = BTreeMap<String, Result<AddressReport, String>>;
 /// # Errors
 /// If it cannot float.
 pub fn create(state: &State, mut new: Floating) -> Result<Vec<Change>, String> {
-    check_managers(state, "a floating address")?;
     let (address, all) = (new.address, ADDRESSES.values(state));
     let is_special = match address {
         IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
@@ -67,7 +63,7 @@ pub fn create(state: &State, mut new: Floating) -> Result<Vec<Change>, String> {
 
 fn is_eligible(one: &Floating, node: &Node) -> bool {
     one.node_label.as_deref().is_none_or(|label| node.has_label(label))
-        && check_version(node).is_ok()
+        && node.description.is_some()
 }
 
 fn is_holder(one: &Floating, node: &Node) -> bool {

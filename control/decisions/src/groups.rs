@@ -128,9 +128,6 @@ impl<'a> Groups<'a> {
                 preferences.push(preferred);
             }
         }
-        if services.iter().any(|service| SharedNetwork::of_service(&service.spec).is_some()) {
-            nodes.retain(|node| node.description.as_ref().is_some_and(|it| it.knows_sharing));
-        }
         // The node for a new volume was chosen with members in mind that may not exist yet. So it
         // comes before the group's home.
         for preferred in preferences {

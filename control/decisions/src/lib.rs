@@ -95,7 +95,7 @@ pub use ports::{
     PortError, changed_addresses, check_port_addresses, check_ports, ports_kept, ports_left_out,
     ports_unreachable,
 };
-pub use protection::{check_managers, utc, wants_protection};
+pub use protection::{utc, wants_protection};
 pub use registrations::RegistrationWindow;
 pub use reports::{Report, accept};
 pub use rollbacks::{

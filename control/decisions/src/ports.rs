@@ -11,8 +11,8 @@ use addresses::MAX_BOUND_PORTS;
 use shoal_labels::TRANSPORT;
 use shoal_maps::GENEVE_PORT;
 use shoal_model::{
-    HostPort, MAX_LISTED_PORTS, PortAddressError, PortKey, PortRequest, PublishedPort, Service,
-    ServiceOptions, State, Transport, attachments,
+    HostPort, PortAddressError, PortKey, PortRequest, PublishedPort, Service, ServiceOptions,
+    State, Transport, attachments,
     bugs::{self, Bug},
     docker, is_in_range, requested_ports,
 };
@@ -23,9 +23,6 @@ use std::{
 
 /// Range for ports that the cluster chooses (Docker's).
 const DYNAMIC_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
-
-/// Number of published ports for which nodes of 0.2.0 and earlier have room.
-const EARLIER_MAX_PORTS: usize = 16_384;
 
 /// The port of packets with transport `direct`.
 const GENEVE: PortKey = (UDP, GENEVE_PORT);
@@ -68,32 +65,9 @@ pub enum PortError {
         /// Name of the service with that transport.
         direct: String,
     },
-    /// A node of an earlier version would refuse its table.
-    #[error(
-        "too many published ports for node {node}, whose version takes {MAX_LISTED_PORTS} of a service \
-         and {EARLIER_MAX_PORTS} of the cluster: this service asks for {asked}, and others have \
-         {held}; upgrade or remove that node, or publish fewer"
-    )]
-    TooMany {
-        /// Number of ports of other services.
-        held: usize,
-        /// Number of ports of this one.
-        asked: usize,
-        /// Host name of the node.
-        node: String,
-    },
     /// The label with the ports' addresses is refused.
     #[error(transparent)]
     Addresses(#[from] PortAddressError),
-    /// A node of an earlier version does not know that label.
-    #[error(
-        "node {node} has a version that cannot publish a port at one address: upgrade or remove that \
-         node first"
-    )]
-    AddressesUnknown {
-        /// Host name of the node.
-        node: String,
-    },
     /// The nodes have no room for so many addresses.
     #[error(
         "a cluster has at most {MAX_BOUND_PORTS} ports at single addresses, each counted once for \
@@ -136,7 +110,6 @@ pub fn check_ports(
         }
     }
     ports.check(service, &requests)?;
-    check_earlier_nodes(&ports, present, spec, requests.len())?;
     let is_other = |other: &&Service| service != Some(other.id.as_str());
     for key in &host {
         if let Some(other) = state.port_holder(*key).filter(is_other) {
@@ -208,32 +181,6 @@ pub fn ports_unreachable(state: &State, spec: &docker::ServiceSpec) -> Option<St
     (is_closed && has_host_ports).then(|| text.to_owned())
 }
 
-/// Refuses to add ports beyond what a node of an earlier version takes. `of_mesh` is the number of
-/// those in the routing mesh.
-fn check_earlier_nodes(
-    ports: &Ports<'_>,
-    present: Option<&Service>,
-    spec: &docker::ServiceSpec,
-    of_mesh: usize,
-) -> Result<(), PortError> {
-    let count = |spec: &docker::ServiceSpec| {
-        spec.endpoint_spec.as_ref().and_then(|endpoint| endpoint.ports.as_ref()).map_or(0, Vec::len)
-    };
-    let asked = count(spec);
-    if asked <= present.map_or(0, |present| count(&present.spec)) {
-        return Ok(());
-    }
-    let held = ports.held_by_others(present.map(|present| present.id.as_str()));
-    if asked <= MAX_LISTED_PORTS && held + of_mesh <= EARLIER_MAX_PORTS {
-        return Ok(());
-    }
-    let mut described = ports.state.nodes.values().filter_map(|node| node.description.as_ref());
-    match described.find(|node| !node.takes_all_ports) {
-        Some(node) => Err(PortError::TooMany { held, asked, node: node.hostname.clone() }),
-        None => Ok(()),
-    }
-}
-
 /// The ports whose numbers a specification names: those of the routing mesh, and those in mode
 /// `host`.
 pub(crate) fn fixed_ports(spec: &docker::ServiceSpec) -> (BTreeSet<PortKey>, BTreeSet<PortKey>) {
@@ -301,20 +248,6 @@ impl<'a> Ports<'a> {
 
     fn holder(&self, port: PortKey) -> Option<&'a Service> {
         self.given.get(&port).copied().or_else(|| self.state.port_holder(port))
-    }
-
-    /// Number of ports that other services have.
-    fn held_by_others(&self, service: Option<&str>) -> usize {
-        let more = self.given.keys().filter(|port| self.state.port_holder(**port).is_none());
-        let all = self.state.ports_held() + more.count();
-        let Some(service) = service.and_then(|id| self.state.services.get(id)) else { return all };
-        let given = service.endpoint.iter().flat_map(|e| &e.ports);
-        let given = given.map(|p| (p.protocol, p.published));
-        let asked = requested_ports(&service.spec).into_iter().map(|w| (w.protocol, w.published));
-        let mut mine: Vec<PortKey> = given.chain(asked).collect();
-        mine.sort_unstable();
-        mine.dedup();
-        all - mine.iter().filter(|p| self.holder(**p).is_some_and(|s| s.id == service.id)).count()
     }
 
     fn check(&self, service: Option<&str>, requests: &[PortRequest]) -> Result<(), PortError> {

@@ -43,11 +43,7 @@ pub fn wants_protection(spec: &docker::ServiceSpec) -> bool {
 }
 
 /// Refuses a label that would protect nothing.
-pub(crate) fn check_service(
-    state: &State,
-    spec: &docker::ServiceSpec,
-    label: &str,
-) -> Result<(), String> {
+pub(crate) fn check_service(spec: &docker::ServiceSpec, label: &str) -> Result<(), String> {
     let service = Service::new(String::new(), spec.clone(), Timestamp::default());
     let mut paths = spec.task_template.iter().flat_map(|it| host_paths::kept(&service, it));
     if let Some(kept) = paths.next().filter(|_| label == shoal_labels::STANDBY) {
@@ -65,23 +61,7 @@ pub(crate) fn check_service(
              {VOLUME_COPIES}=one, or a volume with {{{{.Task.Slot}}}} in its name"
         ));
     }
-    check_managers(state, &format!("label {label}"))
-}
-
-/// Refuses standby copies, backups, alerts and floating addresses while a leader might ignore them.
-///
-/// # Errors
-/// The message for the user, which begins with `what`.
-pub fn check_managers(state: &State, what: &str) -> Result<(), String> {
-    let mut known = state.managers().filter(|node| node.description.is_some());
-    known.try_for_each(check_version).map_err(|why| format!("{what}: {why}"))
-}
-
-pub(crate) fn check_version(node: &Node) -> Result<(), String> {
-    match node.description.as_ref().is_some_and(|said| said.knows_failover) {
-        true => Ok(()),
-        false => Err(format!("{} has an earlier version: upgrade it first", node.hostname())),
-    }
+    Ok(())
 }
 
 pub(crate) fn newest_task<'a>(state: &'a State, service: &Service) -> Option<&'a Task> {

@@ -140,7 +140,6 @@ impl World {
                 architecture: "x86_64".to_owned(),
                 nano_cpus: 2_000_000_000,
                 memory_bytes: 1 << 30,
-                knows_handover: true,
                 ..NodeDescription::default()
             }),
             status: NodeStatus {
@@ -370,7 +369,6 @@ impl World {
         world.apply(vec![world.state.migration(shoal_model::DataFormat::V7)]);
         for id in ["n1", "n2", "n3"] {
             world.node(id);
-            world.set_node(id, |node| node.description.as_mut().unwrap().knows_failover = true);
         }
         world.give_volume("n1");
         world.service("db", 1, &[], |spec| {

@@ -63,8 +63,3 @@ pub(crate) use mounts::{
 };
 pub use placement::suitable_nodes;
 pub(crate) use placement::{Constraints, Placement, Volumes, Wait};
-
-/// Whether the node has version 0.5.0 or an earlier one.
-fn predates_data_ids(node: &shoal_model::Node) -> bool {
-    node.description.as_ref().is_some_and(|description| !description.knows_data_ids)
-}

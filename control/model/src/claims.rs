@@ -97,10 +97,6 @@ impl Claims {
         self.ports.get(&port)?.first().map(|claim| claim.service.as_str())
     }
 
-    pub(crate) fn ports(&self) -> usize {
-        self.ports.len()
-    }
-
     pub(crate) fn addresses(&self, network: &str) -> Option<&BTreeMap<Ipv4Addr, AddressHolders>> {
         self.addresses.get(network)
     }

@@ -96,8 +96,6 @@ pub enum Fault {
     CheckUnstable,
     /// A node gets no results of another node's readiness checks.
     CheckUnreachable,
-    /// A node's version ignores readiness checks.
-    CheckIgnored,
     /// The kernel kills processes of a running container for lack of memory.
     OomKill,
     /// A task's metrics endpoint fails whenever Prometheus scrapes it.

@@ -84,7 +84,7 @@ impl Node {
             .is_some_and(|d| lists(&d.volumes) && !lists(&d.disposable_volumes))
     }
 
-    /// Whether its copies have marks, and as a manager it keeps their generations.
+    /// Whether its copies have marks. A description that was stored before 0.4.0 has none.
     pub fn knows_marks(&self) -> bool {
         self.description.as_ref().is_some_and(|said| said.volume_marks.is_some())
     }

@@ -29,8 +29,6 @@ pub(crate) struct Config {
     pub(crate) extended: Option<ExtendedWorkload>,
     /// Rebalancing; `None` in most seeds.
     pub(crate) rebalance: Option<Rebalance>,
-    /// In one seed of ten the nodes are too old for it, so updates stop their tasks at once.
-    pub(crate) knows_handover: bool,
     /// Secrets and configs; `None` in most seeds.
     pub(crate) dependencies: Option<Dependencies>,
     /// Whether it is a [`VOLUMES`] seed.
@@ -258,7 +256,6 @@ impl Config {
             has_checks: seed & CHECKED != 0,
             works_offline: false,
             rebalance: Rebalance::of(seed),
-            knows_handover: seed % 10 != 1,
             dependencies: Dependencies::of(seed),
             republishes: seed & FORMER == 0 && later(seed, 0x9047_5000).is_some(),
             roles: seed & FORMER == 0 && later(seed, 0x401e_5000).is_some(),

@@ -83,11 +83,7 @@ impl Night {
         night.apply(vec![night.state.migration(DataFormat::V7)]);
         let model = World::new(1, false).new_node(0, String::new());
         for host in 0..HOSTS {
-            let said = NodeDescription {
-                hostname: host.to_string(),
-                knows_failover: true,
-                ..Default::default()
-            };
+            let said = NodeDescription { hostname: host.to_string(), ..Default::default() };
             let (volume, service) = (VOLUME.to_owned(), "db".to_owned());
             let claim = (host == 0).then(|| VolumeClaim {
                 volume,

@@ -97,13 +97,8 @@ impl Site {
             node.manager_addr = (index < managers).then(String::new);
             node.overlay.public_key = Some(node.id.clone());
             node.overlay.endpoint = Some(([192, 0, 2, index as u8], 51_820).into());
-            node.description = Some(NodeDescription {
-                hostname: node.id.clone(),
-                knows_failover: true,
-                knows_moves: true,
-                knows_handover: true,
-                ..NodeDescription::default()
-            });
+            node.description =
+                Some(NodeDescription { hostname: node.id.clone(), ..NodeDescription::default() });
             site.put(node);
         }
         let enable = Enable { repository: Some(Default::default()), ..Enable::default() };

@@ -47,7 +47,6 @@ impl Script {
             sizes: vec![(4_000_000_000, 4 << 30); 4],
             zones: vec!["east"; 4],
             subnet_size: 24,
-            knows_handover: true,
             fault_gap: 10 * SEC,
             runtime: RuntimeConfig {
                 unprepared: 0,

@@ -2,7 +2,7 @@
 //! in hex. The cluster stores only the digest of that text.
 use crate::scope::{ALL_STACKS, is_below, stacks_of_services};
 use sha2::{Digest, Sha256};
-use shoal_decisions::{check_managers, utc};
+use shoal_decisions::utc;
 use shoal_model::{
     Change, State, Timestamp,
     access::{Permit, TOKEN_PREFIX, TOKENS, Token, TokenCall, TokenRole},
@@ -111,7 +111,6 @@ pub fn change_tokens(
 }
 
 fn make_room(state: &State, new: &Token, now: Timestamp) -> Result<Vec<Change>, String> {
-    check_managers(state, "a token")?;
     check_permit(&new.permit, now)?;
     let (name, all) = (&new.permit.name, TOKENS.values(state));
     let (live, ended): (Vec<&Token>, Vec<&Token>) =

@@ -22,7 +22,7 @@ use axum::{
 };
 use serde::de::DeserializeOwned;
 use shoal_common::boxed;
-use shoal_model::{ControlCall, Node, access::Permit, docker, stacks::Author};
+use shoal_model::{ControlCall, access::Permit, docker, stacks::Author};
 use std::{convert::Infallible, sync::Arc};
 
 /// The extractor that gives a handler its context.
@@ -60,18 +60,6 @@ pub fn changes_nothing(state: &shoal_model::State, spec: &docker::ServiceSpec) -
 /// Sends a call to the leader, and responds with the leader's JSON.
 #[boxed]
 pub async fn call_leader(ctx: &ApiContext, call: ControlCall) -> Answer {
-    if leader_lacks_features(ctx)? {
-        return Err(ApiError::bad("the leader has an earlier version: upgrade all managers first"));
-    }
-    Ok(json_response(ctx.swarm.call(call).await?))
-}
-
-/// Like [`call_leader`], for a list. The response is `empty` if the leader predates the feature.
-#[boxed]
-pub async fn list_from_leader(ctx: &ApiContext, call: ControlCall, empty: &str) -> Answer {
-    if leader_lacks_features(ctx)? {
-        return Ok(json_response(empty.to_owned()));
-    }
     Ok(json_response(ctx.swarm.call(call).await?))
 }
 
@@ -80,14 +68,6 @@ pub async fn read_json<T: DeserializeOwned>(body: Body) -> Result<T, ApiError> {
     serde_json::from_slice(&read_bytes(body).await?).map_err(|error| {
         ApiError::bad(format!("the body is not the expected JSON, at column {}", error.column()))
     })
-}
-
-/// Such a leader has none of the features' objects, and would not understand their calls.
-fn leader_lacks_features(ctx: &ApiContext) -> Result<bool, ApiError> {
-    let leader = ctx.swarm.info().leader.unwrap_or_default();
-    let is_earlier =
-        |node: &Node| node.description.as_ref().is_some_and(|said| !said.knows_failover);
-    Ok(ctx.read(|state| state.nodes.get(&leader).is_some_and(is_earlier))?)
 }
 
 /// A response with this JSON.

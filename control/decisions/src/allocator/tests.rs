@@ -431,20 +431,13 @@ fn a_subnet_that_is_asked_for_again_at_once_has_other_addresses_until_the_old_ta
 }
 
 #[test]
-fn a_cluster_publishes_no_more_ports_than_its_nodes_have_tables_for() {
+fn a_cluster_publishes_tens_of_thousands_of_ports() {
     let mut world = World::new();
     world.node("n1");
     world.service("web", 0, &[], |s| (1..=16_378).for_each(|port| publish(s, port)));
-    let wants = |world: &World, ports: i64| {
-        let mut spec = ServiceSpec::default();
-        (1..=ports).for_each(|port| publish(&mut spec, 20_000 + port));
-        check_ports(&world.state, None, &spec)
-    };
-    assert_eq!(wants(&world, 6), Ok(()));
-    let refused = wants(&world, 7).unwrap_err().to_string();
-    assert!(refused.contains("node host-n1") && refused.contains("others have 16378"), "{refused}");
-    world.set_node("n1", |node| node.description.as_mut().unwrap().takes_all_ports = true);
-    assert_eq!(wants(&world, 20_000), Ok(()));
+    let mut spec = ServiceSpec::default();
+    (20_001..=40_000).for_each(|port| publish(&mut spec, port));
+    assert_eq!(check_ports(&world.state, None, &spec), Ok(()));
 }
 
 #[test]

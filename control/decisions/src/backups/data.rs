@@ -24,12 +24,6 @@ pub(super) struct Data<'a> {
     pub(super) node: Option<&'a Node>,
 }
 
-/// Whether a node saves and restores sets, host paths and anonymous volumes. They came with the
-/// same version as kept host paths.
-pub fn knows_sets(node: &Node) -> bool {
-    node.description.as_ref().is_some_and(|said| said.knows_binds)
-}
-
 pub(super) fn excluded(spec: &docker::ServiceSpec) -> impl Iterator<Item = &str> {
     let paths = label(spec, BACKUP_EXCLUDE).unwrap_or_default().split(',');
     paths.map(str::trim).filter(|path| !path.is_empty())
@@ -177,7 +171,7 @@ impl<'a> Slot<'a, '_> {
                 (None, Some(_)) => last_used.filter(is_ready),
                 (None, None) => self.saved_on(&series),
             };
-            let can_save = |node| knows_sets(node) && !is_on_network(node, path);
+            let can_save = |node| !is_on_network(node, path);
             if node.map_or_else(|| self.is_known(&series), can_save) {
                 self.add(series, Place::HostPath { path: path.clone(), kept }, node);
             }

@@ -1,7 +1,7 @@
 //! Data that a service writes, and that its backups or its standby leave out.
 use super::{
     Series,
-    data::{is_excluded, is_on_network, kept_path, knows_sets, node_of, with_mounts},
+    data::{is_excluded, is_on_network, kept_path, node_of, with_mounts},
     has_backups,
 };
 use crate::{
@@ -72,8 +72,6 @@ fn why_not_path(state: &State, service: &Service, path: &str) -> Option<&'static
         Some("is on a network file system")
     } else if !service.is_single() && kept_path(service, path).is_none() {
         Some("differs from node to node")
-    } else if !nodes(state, service).all(knows_sets) {
-        Some("is on a node with an earlier version")
     } else {
         None
     }
@@ -185,7 +183,7 @@ pub(super) fn of_backups(state: &State, all: &[Series]) -> Vec<Finding> {
 }
 
 fn without_data(state: &State, service: &Service, all: &[Series]) -> Option<Finding> {
-    let node = nodes(state, service).next()?;
+    nodes(state, service).next()?;
     let is_own = |series: &Series| volume_and_service(&series.name).1 == service.name();
     let has_mounts = data_mounts(service).any(|mount| {
         mount.source.iter().any(|it| !it.is_empty()) && !is_excluded(service, target(mount))
@@ -193,11 +191,7 @@ fn without_data(state: &State, service: &Service, all: &[Series]) -> Option<Find
     if has_mounts || all.iter().any(is_own) {
         return None;
     }
-    let remedy = if knows_sets(node) {
-        format!("mount a volume where it stores its data, or set its label {BACKUP}=none")
-    } else {
-        format!("upgrade {}, which cannot save anonymous volumes", node.hostname())
-    };
+    let remedy = format!("mount a volume where it stores its data, or set its label {BACKUP}=none");
     let what = "the service has no volume or bind mount that can be backed up".to_owned();
     Some(warning(Fault::BackupIncomplete, service, what, remedy))
 }

@@ -1,6 +1,6 @@
 //! Where the snapshots of a set are restored.
 use super::{
-    data::{is_ready, kept_path, knows_sets, node_of, slot_of, written_paths},
+    data::{is_ready, kept_path, node_of, slot_of, written_paths},
     series,
     sets::owner,
     settings, target,
@@ -20,8 +20,6 @@ pub struct Plan {
     pub node: String,
     /// Its host name.
     pub host: String,
-    /// Whether the node replaces all parts at once. Otherwise they are all named volumes.
-    pub is_at_once: bool,
     /// What is restored.
     pub steps: Vec<Step>,
     /// Data of the task that is not restored.
@@ -103,16 +101,12 @@ pub fn plan(state: &State, set: &[Snapshot], request: &RestoreRequest) -> Result
     let claimed = steps.iter().find(|step| step.claimed().is_some());
     let to = target(state, &claimed.map_or(named, |step| &step.snapshot).series, request)?;
     let there = RestoreRequest { node: Some(to.node.clone()), ..request.clone() };
-    let is_at_once = state.nodes.get(&to.node).is_some_and(knows_sets);
     for step in &steps {
         target(state, &step.snapshot.series, &there)?;
         let part = Part::of(&step.snapshot.series);
         if let Some(service) = service
             && !matches!(step.place, Place::Volume(_))
         {
-            if !is_at_once {
-                return Err(format!("{} cannot restore {part}: upgrade it first", to.host));
-            }
             check_unused(state, service, part)?;
             if claimed.is_none() {
                 check_found(state, service, part, &to.node)?;
@@ -122,7 +116,7 @@ pub fn plan(state: &State, set: &[Snapshot], request: &RestoreRequest) -> Result
     if request.rename.is_none() {
         warnings.extend(missing(state, set, &named.series));
     }
-    Ok(Plan { node: to.node, host: to.host, is_at_once, steps, warnings })
+    Ok(Plan { node: to.node, host: to.host, steps, warnings })
 }
 
 /// Even a task that has yet to start, or that is on another node, would not see the restored data.

@@ -5,7 +5,7 @@ use super::{
     has_at_hand, history,
 };
 use crate::{
-    protection::{check_host, check_version},
+    protection::check_host,
     volumes::{Constraints, anonymous, local_volumes, succession::claim_for},
 };
 use shoal_model::{
@@ -135,9 +135,12 @@ fn unclaimed_home<'a>(state: &'a State, series: &str) -> Option<&'a Node> {
 
 /// Ids of the nodes that may unpack a test. The database's own disk is spared if there is another.
 pub fn trial_nodes(state: &State, series: &Series) -> Vec<String> {
-    let able = |node: &&Node| node.status.state == NodeState::Ready && check_version(node).is_ok();
-    let (own, mut others): (Vec<&Node>, Vec<&Node>) =
-        state.nodes.values().filter(able).partition(|node| Some(&node.id) == series.node.as_ref());
+    let is_ready = |node: &&Node| node.status.state == NodeState::Ready;
+    let (own, mut others): (Vec<&Node>, Vec<&Node>) = state
+        .nodes
+        .values()
+        .filter(is_ready)
+        .partition(|node| Some(&node.id) == series.node.as_ref());
     // A service's constraints may be what keeps its data from a node.
     let service = state.service_named(volume_and_service(&series.name).1);
     others.retain(|node| service.is_some_and(|service| Constraints::of(service).admit(node)));

@@ -24,7 +24,7 @@ pub(super) fn findings(
             }
         }
     }
-    found.into_values().chain(ignored(state, wanted)).collect()
+    found.into_values().collect()
 }
 
 /// A problem in a node's own status, which is all that an operator has without a leader.
@@ -117,29 +117,6 @@ fn describe(
     }
 }
 
-/// A node of an earlier version can join, or be downgraded, after a check was accepted.
-fn ignored(state: &State, wanted: impl Fn(&Service) -> bool) -> Vec<Finding> {
-    let nodes = state.nodes.values().filter_map(|node| node.description.as_ref());
-    let earlier = nodes.filter(|node| !node.knows_checks);
-    let earlier = Vec::from_iter(earlier.map(|node| node.hostname.as_str()));
-    if earlier.is_empty() {
-        return Vec::new();
-    }
-    let checked = state.services.values().filter(|service| {
-        wanted(service) && service.spec.labels.as_ref().is_some_and(|all| all.contains_key(CHECK))
-    });
-    let what = format!(
-        "the version on {} ignores the readiness check, and sends traffic to withdrawn tasks",
-        list(&earlier)
-    );
-    let found = checked.map(|service| {
-        let object = format!("service {}", service.name());
-        let remedy = "upgrade or remove these nodes";
-        finding(Severity::Critical, Fault::CheckIgnored, &object, what.clone(), remedy)
-    });
-    found.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -147,13 +124,10 @@ mod tests {
     use shoal_model::{NodeHealth, checks::CheckResult};
     use std::sync::Arc;
 
-    fn world(knows_checks: bool) -> World {
+    fn world() -> World {
         let mut world = World::new();
         for id in ["a", "b"] {
             world.node(id);
-            world.set_node(id, |node| {
-                node.description.as_mut().unwrap().knows_checks = knows_checks
-            });
         }
         let labels = [(CHECK.to_owned(), "tcp:1".to_owned())];
         world.service("db", 1, &[], |spec| spec.labels = Some(labels.into()));
@@ -163,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_problem_is_one_finding_unless_the_tasks_node_is_down() {
-        let mut world = world(true);
+        let mut world = world();
         let task = world.running("db")[0].clone();
         let tasks = [(task.id, CheckResult::Status { code: 503 })].into();
         let problem = CheckProblem {
@@ -178,12 +152,5 @@ mod tests {
         assert!(found.what.ends_with("(HTTP status 503)"), "{}", found.what);
         world.set_node(&task.node_id.unwrap(), |node| node.status.state = NodeState::Down);
         assert_eq!(findings(&world.state, &reports, |_| true), []);
-    }
-
-    #[test]
-    fn a_node_that_ignores_checks_is_critical() {
-        let found = findings(&world(false).state, &HealthReports::new(), |_| true);
-        assert_eq!(found[0].fault, Fault::CheckIgnored);
-        assert_eq!(found[0].severity, Severity::Critical);
     }
 }

@@ -2,10 +2,7 @@
 use super::{finding, list};
 use crate::traffic::ignored_labels;
 use shoal_labels::{ALLOW_FROM, ALLOW_TO, Labels, Place, Problem, WATCH, Watch, Weight, check};
-use shoal_model::{
-    Fault, Finding, Node, Service, Severity, State, TaskState, borrowed_labels, label_problems,
-};
-use std::collections::BTreeMap;
+use shoal_model::{Fault, Finding, Service, Severity, State, borrowed_labels, label_problems};
 
 pub(super) fn findings(state: &State) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -16,7 +13,6 @@ pub(super) fn findings(state: &State) -> Vec<Finding> {
         }
     }
     findings.extend(state.services.values().filter_map(suspended));
-    findings.extend(ignored_by_nodes(state));
     let mut add = |kind: &str, name: &str, place: Place, labels: Labels<'_>| {
         findings.extend(worst(kind, name, &check(place, &labels)));
     };
@@ -54,35 +50,6 @@ fn suspended(service: &Service) -> Option<Finding> {
     );
     (!lists.is_empty())
         .then(|| finding(Severity::Notice, Fault::GuardIgnored, &object, what, remedy))
-}
-
-/// Services with a list of destinations whose tasks run on a node that has gone back to an earlier version.
-fn ignored_by_nodes(state: &State) -> Vec<Finding> {
-    let is_earlier =
-        |node: &&Node| node.description.as_ref().is_some_and(|d| !d.knows_egress_policies);
-    let earlier =
-        BTreeMap::from_iter(state.nodes.values().filter(is_earlier).map(|n| (&n.id, n.hostname())));
-    if earlier.is_empty() {
-        return Vec::new();
-    }
-    let running = state.tasks.values().filter(|task| task.status.state == TaskState::Running);
-    let open = BTreeMap::from_iter(running.filter_map(|task| {
-        let node = earlier.get(task.node_id.as_ref()?)?;
-        let service = state.services.get(&task.service_id)?;
-        service.spec.labels.as_ref()?.contains_key(ALLOW_TO).then(|| (service.name(), node))
-    }));
-    let found = open.into_iter().map(|(service, node)| {
-        let what =
-            format!("node {node} is too old for {ALLOW_TO}, so its tasks there reach everything");
-        finding(
-            Severity::Warning,
-            Fault::GuardIgnored,
-            &format!("service {service}"),
-            what,
-            "upgrade or drain that node",
-        )
-    });
-    found.collect()
 }
 
 /// One finding for an object: its worst problem, and the names of the other labels.

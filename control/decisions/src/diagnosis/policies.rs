@@ -1,11 +1,7 @@
 //! Access rules that do not protect all of their service's tasks.
 use super::finding;
 use crate::policy_gaps::{PolicyGap, access_labels, gaps};
-use shoal_labels::ALLOW_FROM;
-use shoal_model::{
-    Fault, Finding, Service, Severity, State, Task, TaskState, attachments, host_mode_ports,
-    some_of,
-};
+use shoal_model::{Fault, Finding, Service, Severity, State, Task, TaskState, attachments};
 use std::collections::BTreeSet;
 
 /// A label that is not enforced everywhere.
@@ -29,12 +25,6 @@ pub(super) fn unenforced(state: &State, service: &Service) -> Vec<Unenforced> {
         finding: finding(Severity::Warning, Fault::GuardIgnored, &object, what, remedy),
     };
     let mut all = Vec::new();
-    if let Some(nodes) = earlier_nodes(state, service) {
-        let what = format!(
-            "node {nodes} is too old to apply {ALLOW_FROM} to host-mode ports or on its bridge"
-        );
-        all.push(report(ALLOW_FROM, what, "upgrade or drain that node"));
-    }
     // Until an update is complete, tasks are still on their former networks.
     let networks = running(state, service).filter_map(|task| task.spec.networks.as_deref());
     let networks = networks.chain([attachments(&service.spec)]);
@@ -48,23 +38,11 @@ fn running<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &
     state.tasks_of_service(&service.id).filter(|task| task.status.state == TaskState::Running)
 }
 
-/// The nodes whose version leaves a task of the service open.
-fn earlier_nodes(state: &State, service: &Service) -> Option<String> {
-    let options = &state.service_config(&service.id).traffic;
-    options.allow_from.as_ref()?;
-    let has_closed_ports = !options.admits_outside() && !host_mode_ports(&service.spec).is_empty();
-    let tasks = running(state, service).filter(|task| has_closed_ports || task.networks.is_empty());
-    let nodes =
-        tasks.filter_map(|task| state.nodes.get(task.node_id.as_ref()?)?.description.as_ref());
-    let earlier = nodes.filter(|node| !node.knows_local_policies);
-    some_of(BTreeSet::from_iter(earlier.map(|node| &node.hostname)).into_iter())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::{check_policy_gaps, explain_service, testing::World};
-    use shoal_labels::ALLOW_CLIENTS;
+    use shoal_labels::{ALLOW_CLIENTS, ALLOW_FROM};
 
     fn world(label: &str, networks: &[&str]) -> World {
         let mut world = World::new();
@@ -107,14 +85,5 @@ mod tests {
                 assert!(!has_gap || !explained(&world).contains("only these"));
             }
         }
-    }
-
-    #[test]
-    fn a_task_that_an_earlier_version_leaves_open_is_reported_until_the_upgrade() {
-        let mut world = world(ALLOW_FROM, &[]);
-        world.run();
-        assert!(findings(&world.state).next().unwrap().what.contains("too old"));
-        world.set_node("n1", |node| node.description.as_mut().unwrap().knows_local_policies = true);
-        assert_eq!(findings(&world.state).count(), 0);
     }
 }

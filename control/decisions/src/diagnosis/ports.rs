@@ -1,10 +1,8 @@
 //! Published ports that do not answer on every node, because a node that joined later uses them
-//! itself, or does not know their addresses, or because a single container had them first.
+//! itself, or because a single container had them first.
 use super::finding;
 use crate::own_ports::OwnPorts;
-use shoal_model::{
-    Fault, Finding, KeptPort, PortAddresses, PortRange, Role, Service, Severity, State, is_in_range,
-};
+use shoal_model::{Fault, Finding, KeptPort, PortRange, Service, Severity, State, is_in_range};
 
 /// The findings about the services that `wanted` selects.
 pub(super) fn findings(state: &State, wanted: impl Fn(&Service) -> bool) -> Vec<Finding> {
@@ -19,7 +17,7 @@ pub(super) fn findings(state: &State, wanted: impl Fn(&Service) -> bool) -> Vec<
         let what = format!("{own}, so the service is not reachable there");
         Some(finding(severity, Fault::PortConflict, &object, what, own.remedy()))
     });
-    found.chain(on_earlier_node(state, &wanted)).collect()
+    found.collect()
 }
 
 /// The findings about the ports that single containers of a node keep.
@@ -33,29 +31,6 @@ pub(super) fn kept(state: &State, node: &str, ports: &[KeptPort]) -> Vec<Finding
             format!("on node {node} container {container} had port {port} first, and keeps it");
         let remedy = format!("publish another port, or run on {node}: `shoal stop {container}`");
         Some(finding(Severity::Warning, Fault::PortConflict, &object, what, remedy))
-    });
-    found.collect()
-}
-
-/// Services with ports at single addresses, if a node of an earlier version has joined since.
-fn on_earlier_node(state: &State, wanted: impl Fn(&Service) -> bool) -> Vec<Finding> {
-    let earlier = state.nodes.values();
-    let earlier =
-        earlier.filter(|node| node.description.as_ref().is_some_and(|d| !d.knows_port_addresses));
-    let Some(node) = earlier.max_by_key(|node| node.role == Role::Manager) else {
-        return Vec::new();
-    };
-    let effect = match node.role {
-        Role::Manager => "opens it at all addresses of all nodes when it is the leader",
-        Role::Worker => "keeps it closed",
-    };
-    let what =
-        format!("node {} is too old for a port at one address, and {effect}", node.hostname());
-    let bound =
-        state.services.values().filter(|s| wanted(s) && PortAddresses::label(&s.spec).is_some());
-    let found = bound.map(|service| {
-        let object = format!("service {}", service.name());
-        finding(Severity::Warning, Fault::PortConflict, &object, what.clone(), "upgrade that node")
     });
     found.collect()
 }

@@ -98,10 +98,6 @@ fn publish(spec: &mut docker::ServiceSpec) {
         Some(docker::EndpointSpec { ports: Some(vec![port]), ..Default::default() });
 }
 
-fn allow_nothing(spec: &mut docker::ServiceSpec) {
-    spec.labels = Some([("shoal.policy.allow-to".to_owned(), String::new())].into());
-}
-
 fn template(spec: &mut docker::ServiceSpec) -> &mut docker::TaskSpec {
     spec.task_template.get_or_insert_default()
 }
@@ -134,22 +130,6 @@ const CASES: &[Case] = &[
         Fault::GuardIgnored,
         "service db",
         "shoal.policy.allow-from blocks nothing",
-    ),
-    (
-        "a list of destinations on nodes of an earlier version",
-        |s| s.world.set_service("web", |service| allow_nothing(&mut service.spec)),
-        Severity::Warning,
-        Fault::GuardIgnored,
-        "service web",
-        "is too old for shoal.policy.allow-to",
-    ),
-    (
-        "a list of destinations that no node would enforce",
-        |s| s.unplaced(allow_nothing),
-        Severity::Critical,
-        Fault::NoSuitableNode,
-        "service bad",
-        "version too old for an egress policy on 3 nodes",
     ),
     (
         "a misplaced label",

@@ -46,8 +46,6 @@ impl Filters {
                 let need = self.requirements.privileges.missing_on(node).unwrap_or_default();
                 format!("it lacks {need}, or its daemon lacks --allow-tasks {need}")
             }
-            Refusal::PortAddresses => "its version cannot publish a port at one address".to_owned(),
-            Refusal::EgressPolicy => "its version would let the task reach everything".to_owned(),
             Refusal::HostPort => {
                 let taken = self.host_ports.iter().filter(|port| is_taken(load, port));
                 // A service may have thousands.

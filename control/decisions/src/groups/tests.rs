@@ -15,10 +15,6 @@ fn cluster() -> World {
     let mut world = World::new();
     for id in ["n1", "n2", "n3"] {
         world.node(id);
-        describe(&mut world, id, |node| {
-            node.knows_sharing = true;
-            node.knows_moves = true;
-        });
     }
     world
 }
@@ -123,16 +119,6 @@ fn the_volumes_of_a_shared_network_move_together() {
     let request = MoveRequest { volume: "client".to_owned(), ..MoveRequest::default() };
     world.apply(moves::begin(&world.state, &request, world.now).unwrap());
     assert_eq!(world.state.nodes["n2"].volume_moves[0].volumes, ["client", "vpn"]);
-}
-
-#[test]
-fn a_shared_network_avoids_nodes_of_earlier_versions() {
-    let mut world = cluster();
-    describe(&mut world, "n1", |node| node.knows_sharing = false);
-    member(&mut world, "vpn", |_| {});
-    assert_eq!(nodes(&mut world, "vpn"), "n1");
-    member(&mut world, "client", |_| {});
-    assert_eq!(nodes(&mut world, "vpn client"), "n2 n2");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::{
     slots::{Slots, live},
     updater::Settings,
 };
-use crate::{allocator::lacks_address_of, filters::knows_handover, port_swaps, volumes::has_data};
+use crate::{port_swaps, volumes::has_data};
 use shoal_model::{
     NodeState, Service, Task, TaskState, UpdateStatus,
     bugs::{self, Bug},
@@ -27,12 +27,7 @@ pub(super) fn stops_first(plan: &Plan<'_>, service: &Service, old: &Task) -> boo
 
 /// Whether the old task can keep serving while its successor is prepared.
 pub(super) fn can_wait(plan: &Plan<'_>, old: &Task) -> bool {
-    // An older leader could start both tasks, and an older node would open their ports twice.
-    old.status.state == TaskState::Running
-        && !plan.is_touched(old)
-        && !plan.is_lost(old)
-        && plan.node_of(old).is_some_and(knows_handover)
-        && plan.state.managers().all(knows_handover)
+    old.status.state == TaskState::Running && !plan.is_touched(old) && !plan.is_lost(old)
 }
 
 /// Whether `task` is the successor that `old` waits for.
@@ -42,10 +37,7 @@ pub(super) fn is_successor(task: &Task, old: &Task) -> bool {
 
 /// Why a waiting successor can never start on its node, and has to be placed again.
 pub(super) fn dead_end(plan: &Plan<'_>, task: &Task) -> Option<&'static str> {
-    let node = plan.state.nodes.get(task.occupied_node()?)?;
-    if task.lacks_addresses && !knows_handover(node) {
-        return Some("its node's version cannot add addresses later");
-    }
+    task.occupied_node()?;
     let keeps_port = |holder: &Task| {
         holder.is_wanted() && port_swaps::requests_port_of(plan.state, holder, task)
     };
@@ -88,10 +80,7 @@ pub(super) fn stop_predecessors(plan: &mut Plan<'_>, service: &Service, slots: &
         if awaits_owner(plan, service, old) {
             continue;
         }
-        if lacks_address_of(state, task, old) && plan.is_due(task.not_before) {
-            plan.retire(old, "older nodes cannot prepare its successor without its address");
-            allowed -= 1;
-        } else if can_take_over(plan, task) || bugs::active(Bug::StopUnprepared) {
+        if can_take_over(plan, task) || bugs::active(Bug::StopUnprepared) {
             plan.retire(old, "its successor is prepared");
             allowed -= 1;
         }

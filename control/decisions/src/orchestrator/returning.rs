@@ -166,7 +166,6 @@ mod tests {
     fn a_task_continues_with_the_one_whose_network_it_shares() {
         let mut world = World::new();
         world.node("n1");
-        world.set_node("n1", |node| node.description.as_mut().unwrap().knows_sharing = true);
         let label = |name: &str, value: &str| Some([(name.to_owned(), value.to_owned())].into());
         world.service("vpn", 1, &[], |spec| spec.labels = label(PLACEMENT_GROUP, "all"));
         world.service("app", 1, &[], |spec| {

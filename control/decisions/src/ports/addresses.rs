@@ -28,17 +28,7 @@ pub fn check_port_addresses(
     if count(spec) + others.map(|other| count(&other.spec)).sum::<usize>() > MAX_BOUND_PORTS {
         return Err(PortError::TooManyAddresses);
     }
-    // A node that has joined since keeps the ports closed, and must not hold up other changes.
-    if present.is_some_and(|p| PortAddresses::label(&p.spec) == PortAddresses::label(spec)) {
-        return Ok(());
-    }
-    let described = state.nodes.values().filter_map(|node| node.description.as_ref());
-    let earlier = described.filter(|node| !node.knows_port_addresses);
-    // A leader of an earlier version drops the field for all nodes.
-    match earlier.min_by_key(|node| &node.engine_version) {
-        Some(node) => Err(PortError::AddressesUnknown { node: node.hostname.clone() }),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Warnings about ports that an update narrows to single addresses, or opens at all of them.

@@ -204,17 +204,10 @@ fn publish_at(spec: &mut docker::ServiceSpec, label: &str, mode: Mode) {
     spec.labels.get_or_insert_default().insert(name, label.to_owned());
 }
 
-fn upgrade(world: &mut World, node: &str) {
-    world.set_node(node, |node| node.description.as_mut().unwrap().knows_port_addresses = true);
-}
-
 #[test]
-fn an_address_is_refused_while_a_node_would_ignore_it_and_a_change_is_said() {
-    let (mut world, mut spec) = (cluster(), docker::ServiceSpec::default());
+fn a_change_of_addresses_is_said() {
+    let (world, mut spec) = (cluster(), docker::ServiceSpec::default());
     publish_at(&mut spec, "5432=127.0.0.1", Mode::INGRESS);
-    let node = "host-n1".to_owned();
-    assert_eq!(check_ports(&world.state, None, &spec), Err(PortError::AddressesUnknown { node }));
-    upgrade(&mut world, "n1");
     assert_eq!(check_ports(&world.state, None, &spec), Ok(()));
     let open = docker::ServiceSpec { labels: None, ..spec.clone() };
     assert!(changed_addresses(&open, &spec)[0].ends_with("only at 5432/tcp=127.0.0.1"));
@@ -247,12 +240,9 @@ fn a_stored_label_that_cannot_be_read_is_an_error_of_the_service() {
 }
 
 #[test]
-fn a_task_takes_its_addresses_along_and_only_to_a_node_that_knows_them() {
+fn a_task_takes_its_addresses_along() {
     let mut world = cluster();
     world.service("db", 1, &[], |spec| publish_at(spec, "5432=127.0.0.1", Mode::HOST));
-    world.settle();
-    assert_eq!(world.tasks("db")[0].node_id, None);
-    upgrade(&mut world, "n1");
     world.settle();
     assert_eq!(world.tasks("db")[0].host_addresses.as_deref(), Some("5432=127.0.0.1"));
 }

@@ -93,7 +93,7 @@ fn add(
     completed.labels.get_or_insert_default().extend(labels.clone());
     let checked = match kind {
         Kind::Standby => standby::check_labels(state, &completed),
-        Kind::Backups => backups::check_labels(state, &completed),
+        Kind::Backups => backups::check_labels(&completed),
     };
     match checked {
         Ok(()) => *spec = completed,

@@ -1,7 +1,7 @@
 //! The volumes that labels want copied, and the nodes that suit them.
 use super::{live_pairs, policy::safest};
 use crate::{
-    protection::{self, Kind, check_version},
+    protection::{self, Kind},
     volumes::{
         current_claims, host_paths,
         sharing::{Sharing, is_same},
@@ -127,13 +127,11 @@ impl<'a> Group<'a> {
 
     /// Checks that the labelled services could run on this node after a takeover.
     pub(super) fn check_standby(&self, state: &State, node: &Node) -> Result<(), String> {
-        check_version(node)?;
         self.labelled().try_for_each(|it| protection::check_host(state, it, &self.volumes, node))
     }
 
     /// The same for all services. A node that suits only the labelled ones is still better than none.
     pub(super) fn check_all(&self, state: &State, node: &Node) -> Result<(), String> {
-        check_version(node)?;
         self.services
             .iter()
             .try_for_each(|it| protection::check_host(state, it, &self.volumes, node))
@@ -153,7 +151,6 @@ impl<'a> Group<'a> {
         pairs: &[Pair],
     ) -> Result<&'a Node, String> {
         let writer = self.writer.ok_or("its node was removed")?;
-        check_version(writer)?;
         if self.services.is_empty() {
             // The removed service's constraints may have kept its data from some nodes.
             return Err("no service uses it".to_owned());

@@ -12,7 +12,7 @@ use shoal_model::{Service, State, Timestamp, docker, standby::Policy};
 /// The message for the user.
 pub fn check_labels(state: &State, spec: &docker::ServiceSpec) -> Result<(), String> {
     if Policy::parse(&spec.labels).map_err(|error| error.to_string())?.is_some() {
-        protection::check_service(state, spec, STANDBY)?;
+        protection::check_service(spec, STANDBY)?;
     }
     let may_contradict = spec.task_template.as_ref().is_some_and(mounts_volumes)
         && state.services.values().any(|other| Kind::Standby.is_on(&other.spec));

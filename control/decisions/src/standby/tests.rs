@@ -53,12 +53,6 @@ fn labels_are_read_as_people_write_them_and_wrong_ones_name_the_cause() {
         assert!(check(labels).unwrap_err().contains(words), "{labels}");
     }
     let mut world = World::with_database(AUTOMATIC);
-    world.set_node("n3", |node| {
-        (node.manager_addr, node.description) = (Some(String::new()), Some(Default::default()))
-    });
-    assert!(
-        check_labels(&world.state, &world.of("db").spec).unwrap_err().contains("earlier version")
-    );
     world.scale("db", 2);
     assert!(
         check_labels(&world.state, &world.of("db").spec)

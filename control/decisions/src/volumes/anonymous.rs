@@ -101,35 +101,17 @@ pub enum HandoverError {
     /// The label's value is not valid.
     #[error("invalid label {ANONYMOUS_OF}: it must be the id of a service")]
     Invalid,
-    /// The node with this host name would ignore the label.
-    #[error(
-        "{0} has an earlier version, which would not give the service the anonymous volumes of its \
-         predecessor: upgrade it first, or keep the service's name"
-    )]
-    Outdated(String),
 }
 
-/// Checks the label that passes anonymous volumes on. `id` is the service's, if it exists.
+/// Checks the label that passes anonymous volumes on.
 ///
 /// # Errors
-/// If the service might start with empty volumes instead.
-pub fn check_handover(
-    state: &State,
-    id: Option<&str>,
-    spec: &ServiceSpec,
-) -> Result<(), HandoverError> {
-    let Some(value) = spec.labels.as_ref().and_then(|labels| labels.get(ANONYMOUS_OF)) else {
-        return Ok(());
-    };
-    let owner = AnonymousOwner::parse(value).ok_or(HandoverError::Invalid)?;
-    let present = id.and_then(|id| state.services.get(id));
-    if present.is_some_and(|service| AnonymousOwner::of(service) == owner) || !exist(state, &owner)
-    {
-        return Ok(());
+/// If the service would start with empty volumes instead.
+pub fn check_handover(spec: &ServiceSpec) -> Result<(), HandoverError> {
+    if let Some(value) = spec.labels.as_ref().and_then(|labels| labels.get(ANONYMOUS_OF)) {
+        AnonymousOwner::parse(value).ok_or(HandoverError::Invalid)?;
     }
-    let holders = state.nodes.values().filter(|node| has_prefix(node, &owner.prefix()));
-    let outdated = state.managers().chain(holders).find(|node| super::predates_data_ids(node));
-    outdated.map_or(Ok(()), |node| Err(HandoverError::Outdated(node.hostname().to_owned())))
+    Ok(())
 }
 
 /// No stack file has the label, and without it the next task would start empty.

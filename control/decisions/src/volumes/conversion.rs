@@ -11,9 +11,7 @@ mod switch;
 
 pub use error::ConvertError;
 
-use super::{
-    Wait, claims::ClaimEdits, generations::Copies, local_volumes, moves, predates_data_ids,
-};
+use super::{Wait, claims::ClaimEdits, generations::Copies, local_volumes, moves};
 use crate::{Revision, protection, revise};
 use shoal_model::{
     Change, Node, NodeState, Object, Service, State, Task, TaskState, Timestamp,
@@ -82,9 +80,6 @@ fn plan(
         return Err(ConvertError::Name);
     }
     let node = source::node(state, &source, request.node.as_ref())?;
-    if let Some(old) = state.managers().chain([node]).find(|node| predates_data_ids(node)) {
-        return Err(ConvertError::Outdated(old.hostname().to_owned()));
-    }
     if node.status.state != NodeState::Ready {
         return Err(ConvertError::NotReady(node.hostname().to_owned()));
     }

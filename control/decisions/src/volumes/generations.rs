@@ -85,7 +85,7 @@ impl<'a> Copies<'a> {
         let (own, newest) = (mark(node), self.newest().max(self.generation(node)));
         let others = || self.holders.iter().filter(|n| n.id != node.id && !self.is_claimed(n));
         let is_ahead = |other: &&&Node| match mark(other) {
-            // Managers of an earlier version drop a claim's generation, and such a node has none.
+            // The stored description of a node that has been down since 0.3.0 has no marks.
             mark if mark.superseded => mark.generation > newest && node.knows_marks(),
             mark => mark.generation > newest || mark.generation == newest && self.is_claimed(node),
         };
@@ -173,41 +173,32 @@ impl<'a> Copies<'a> {
         self.claims.iter().map(of_claim).fold(FIRST, u64::max)
     }
 
-    /// Marks begin when no manager is left that would move the volume without changing them.
-    fn has_marks(&self) -> bool {
-        self.state.managers().all(Node::knows_marks)
-            || self.holders.iter().any(|node| node.mark_of(&self.volume).generation > 0)
-    }
-
     fn due_marks(&self) -> Vec<DueMark> {
-        let (is_disputed, newest, has_marks) =
-            (self.dispute().is_some(), self.newest(), self.has_marks());
+        let is_disputed = self.dispute().is_some();
+        let newest = self.newest();
         let reached =
             self.holders.iter().filter(|n| n.knows_marks() && n.status.state == NodeState::Ready);
         let due = reached.filter_map(|node| {
             let mark = node.mark_of(&self.volume);
             let is_kept = mark.standing == Some(CopyStanding::Disputed);
-            let (standing, generation, is_due) =
-                if self.is_claimed(node) && self.dispute_of(node).is_none() {
-                    let generation = self.generation(node);
-                    let is_unconfirmed = is_kept || generation > FIRST && mark.standing.is_none();
-                    (
-                        CopyStanding::Current,
-                        generation,
-                        has_marks && (mark.generation < generation || is_unconfirmed),
-                    )
-                } else if is_disputed {
-                    (CopyStanding::Disputed, newest, !is_kept)
-                } else {
-                    // A copy that no task has owned may be meant for another service.
-                    let was_current =
-                        !mark.superseded && (mark.generation > 0 || mark.copied.is_some());
-                    (
-                        CopyStanding::Superseded,
-                        newest,
-                        has_marks && (is_kept || was_current && mark.generation < newest),
-                    )
-                };
+            let (standing, generation, is_due) = if self.is_claimed(node)
+                && self.dispute_of(node).is_none()
+            {
+                let generation = self.generation(node);
+                let is_unconfirmed = is_kept || generation > FIRST && mark.standing.is_none();
+                (CopyStanding::Current, generation, mark.generation < generation || is_unconfirmed)
+            } else if is_disputed {
+                (CopyStanding::Disputed, newest, !is_kept)
+            } else {
+                // A copy that no task has owned may be meant for another service.
+                let was_current =
+                    !mark.superseded && (mark.generation > 0 || mark.copied.is_some());
+                (
+                    CopyStanding::Superseded,
+                    newest,
+                    is_kept || was_current && mark.generation < newest,
+                )
+            };
             is_due.then(|| DueMark {
                 node: node.id.clone(),
                 volume: self.volume.clone(),
@@ -239,10 +230,8 @@ pub fn due_marks<'a>(state: &State, names: impl IntoIterator<Item = &'a str>) ->
 }
 
 /// The generation that the target of a move records as another node's, until the move is complete.
-/// 0 if it is to record none.
 pub fn of_arrival(state: &State, volume: &str) -> u64 {
-    let copies = Copies::of(state, volume);
-    if copies.has_marks() { copies.newest() } else { 0 }
+    Copies::of(state, volume).newest()
 }
 
 /// Stops the tasks that were placed on an outdated or deleted copy before that was known. Their

@@ -53,7 +53,6 @@ pub fn begin(state: &State, request: &MoveRequest, now: Timestamp) -> Result<Vec
     if from.volume_moves.len() >= MAX_MOVES {
         return Err(format!("{} has {MAX_MOVES} moves already", from.hostname()));
     }
-    state.managers().chain([from]).try_for_each(check_version)?;
     let volumes = companions(state, from, volume);
     let mut data = volumes.iter().map(|name| DataId::parse(name));
     if let Some(path) = data.find(|data| !data.abilities().can_be_copied) {
@@ -328,7 +327,6 @@ fn best_target<'a>(state: &'a State, from: &Node, volumes: &[String]) -> Result<
 
 fn check_target(state: &State, from: &Node, volumes: &[String], to: &Node) -> Result<(), Refusal> {
     let host = to.hostname();
-    check_version(to)?;
     for name in volumes {
         let arrives = |other: &Node| {
             other.id != from.id
@@ -346,19 +344,9 @@ fn check_target(state: &State, from: &Node, volumes: &[String], to: &Node) -> Re
         for service in partners(state, from, name) {
             let task = newest_task(state, service).filter(|it| it.node_id.as_ref() != Some(&to.id));
             task.map_or(Ok(()), |task| check_task(state, service, task, to))?;
-            if !to.description.as_ref().is_some_and(|said| said.knows_sharing) {
-                return Err(format!("{host} has an earlier version: upgrade it first"));
-            }
         }
     }
     if takes_tasks(to) { Ok(()) } else { Err(format!("{host} is not ready and active")) }
-}
-
-fn check_version(node: &Node) -> Result<(), Refusal> {
-    match node.description.as_ref().is_some_and(|said| said.knows_moves) {
-        true => Ok(()),
-        false => Err(format!("{} has an earlier version: upgrade it first", node.hostname())),
-    }
 }
 
 fn too_many(node: &Node) -> Refusal {

@@ -1,8 +1,7 @@
 //! The API routes for alerts.
 use axum::{body::Body, extract::Path};
 use shoal_api::feature::{
-    Access::Admins, Answer, ApiError, Ctx, FeatureRoute, Params, call_leader, list_from_leader,
-    read_json,
+    Access::Admins, Answer, ApiError, Ctx, FeatureRoute, Params, call_leader, read_json,
 };
 use shoal_model::{ControlCall::Alert, alerts::AlertCall};
 use std::time::Duration;
@@ -18,7 +17,7 @@ pub(crate) fn all() -> Vec<FeatureRoute> {
 }
 
 async fn list(ctx: Ctx) -> Answer {
-    list_from_leader(&ctx, Alert(AlertCall::List), "{}").await
+    call_leader(&ctx, Alert(AlertCall::List)).await
 }
 
 async fn add_receiver(ctx: Ctx, Path(name): Path<String>, body: Body) -> Answer {

@@ -4,8 +4,8 @@ use axum::{Extension, body::Body, extract::Path};
 use serde_json::json;
 use shoal_api::feature::{
     Access::{Admins, Readers},
-    Answer, ApiError, Cluster, Ctx, FeatureRoute, Listing, Params, call_leader, list_from_leader,
-    node_id, ok, read_json,
+    Answer, ApiError, Cluster, Ctx, FeatureRoute, Listing, Params, call_leader, node_id, ok,
+    read_json,
 };
 use shoal_model::{
     ControlCall::Backup,
@@ -31,14 +31,12 @@ pub(crate) fn all() -> Vec<FeatureRoute> {
 }
 
 async fn list(ctx: Ctx) -> Answer {
-    list_from_leader(&ctx, Backup(BackupCall::List), "{}").await
+    call_leader(&ctx, Backup(BackupCall::List)).await
 }
 
 /// Any manager may be the next leader, so each needs restic.
 async fn enable(ctx: Ctx, cluster: Option<Extension<Cluster>>, body: Body) -> Answer {
     let change = read_json(body).await?;
-    ctx.read(|state| shoal_decisions::check_managers(state, "a scheduled backup"))?
-        .map_err(ApiError::bad)?;
     if let Some(cluster) = cluster {
         let is_ready = |node: &&Node| node.status.state == NodeState::Ready;
         let managers =

@@ -1,7 +1,7 @@
 //! The API routes for floating addresses.
 use axum::extract::Path;
 use shoal_api::feature::{
-    Access::Admins, Answer, ApiError, Ctx, FeatureRoute, Params, call_leader, list_from_leader,
+    Access::Admins, Answer, ApiError, Ctx, FeatureRoute, Params, call_leader,
 };
 use shoal_model::{
     ControlCall::Address,
@@ -18,7 +18,7 @@ pub(crate) fn all() -> Vec<FeatureRoute> {
 }
 
 async fn list(ctx: Ctx) -> Answer {
-    list_from_leader(&ctx, Address(AddressCall::List), "[]").await
+    call_leader(&ctx, Address(AddressCall::List)).await
 }
 
 async fn create(ctx: Ctx, Path(text): Path<String>, params: Params) -> Answer {

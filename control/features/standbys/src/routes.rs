@@ -2,7 +2,7 @@
 use axum::extract::Path;
 use shoal_api::feature::{
     Access::{Admins, Readers},
-    Answer, Ctx, FeatureRoute, Listing, call_leader, list_from_leader,
+    Answer, Ctx, FeatureRoute, Listing, call_leader,
 };
 use shoal_model::{ControlCall::Standby, standby::StandbyCall};
 
@@ -14,7 +14,7 @@ pub(crate) fn all() -> Vec<FeatureRoute> {
 }
 
 async fn list(ctx: Ctx) -> Answer {
-    list_from_leader(&ctx, Standby(StandbyCall::List), "[]").await
+    call_leader(&ctx, Standby(StandbyCall::List)).await
 }
 
 async fn take_over(ctx: Ctx, Path(volume): Path<String>) -> Answer {

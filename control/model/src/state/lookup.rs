@@ -176,11 +176,6 @@ impl State {
         self.services.get(self.claims.port_holder(port)?)
     }
 
-    /// Number of published ports that are allocated or requested.
-    pub fn ports_held(&self) -> usize {
-        self.claims.ports()
-    }
-
     /// Addresses of a network that services and tasks hold.
     pub fn addresses_held(&self, network: &str) -> Option<&BTreeMap<Ipv4Addr, AddressHolders>> {
         self.claims.addresses(network)

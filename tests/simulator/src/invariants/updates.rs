@@ -174,10 +174,6 @@ fn is_awaited(step: &Step<'_>, stopped: &Task) -> bool {
 
 /// Another task of the slot is prepared.
 fn has_prepared_successor(step: &Step<'_>, stopped: &Task) -> Verdict {
-    let node = stopped.node_id.as_ref().and_then(|id| step.state.nodes.get(id));
-    if node.and_then(|node| node.description.as_ref()).is_some_and(|said| !said.knows_handover) {
-        return Ok(());
-    }
     let is_prepared = |task: &&Task| {
         // The task may have changed after the orchestrator's state.
         let is_newer = task.meta.version > step.txn.read && task.meta.version < step.state.version;

@@ -63,7 +63,6 @@ impl World {
             architecture: "x86_64".to_owned(),
             nano_cpus,
             memory_bytes,
-            knows_handover: self.config.knows_handover,
             generic_resources: self
                 .config
                 .extended

@@ -42,7 +42,6 @@ pub(crate) fn volume_of(task: &Task) -> Option<&'static str> {
 }
 
 pub(crate) fn describe(description: &mut NodeDescription, marks: &Marks) {
-    description.knows_moves = true;
     description.volumes = marks.keys().map(|name| (*name).to_owned()).collect();
     description.volume_marks = Some(marks.values().copied().collect());
 }

@@ -114,9 +114,6 @@ pub(super) fn node(id: &str, hostname: &str, role: Role, availability: Availabil
             nano_cpus: 2_000_000_000,
             memory_bytes: 4 << 30,
             engine_version: "0.1.0".to_owned(),
-            knows_failover: true,
-            knows_sharing: true,
-            knows_handover: true,
             ..NodeDescription::default()
         }),
         status: NodeStatus {

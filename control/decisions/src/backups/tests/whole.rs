@@ -22,7 +22,6 @@ fn mounting(mounts: Vec<docker::Mount>) -> World {
     for id in ["n1", "n2", "n3"] {
         world.set_node(id, |node| {
             let said = node.description.as_mut().unwrap();
-            said.knows_binds = true;
             said.network_mounts = vec!["/nfs".into()];
         });
     }

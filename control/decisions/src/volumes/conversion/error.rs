@@ -28,9 +28,6 @@ pub enum ConvertError {
     /// This node has the source, and cannot copy it now.
     #[error("it is on {0}, which is not ready")]
     NotReady(String),
-    /// This node cannot copy the source, or as the leader would not hold its tasks.
-    #[error("{0} has an earlier version: upgrade it first")]
-    Outdated(String),
     /// A move would change the current copy.
     #[error("it is being moved: wait until the move ends")]
     Moving,

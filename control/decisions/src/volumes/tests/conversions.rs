@@ -20,9 +20,6 @@ fn at(target: &str, mount: docker::Mount) -> docker::Mount {
 fn with_mounts(mounts: &[docker::Mount]) -> World {
     let mut world = cluster();
     world.apply(vec![world.state.migration(shoal_model::DataFormat::V7)]);
-    for id in NODES {
-        world.set_node(id, |node| node.description.as_mut().unwrap().knows_data_ids = true);
-    }
     world.service("db", 1, &[], |spec| {
         mounts.iter().for_each(|data| mount(spec, data.clone()));
         label(spec, BINDS, "keep");

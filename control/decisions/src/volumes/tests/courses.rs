@@ -13,9 +13,6 @@ struct Move {
 impl Move {
     fn new() -> Move {
         let mut world = with_database();
-        for node in NODES {
-            world.set_node(node, |node| node.description.as_mut().unwrap().knows_moves = true);
-        }
         let (volume, to) = ("rows".to_owned(), Some("n2".to_owned()));
         let request = MoveRequest { volume, to, ..MoveRequest::default() };
         world.apply(moves::begin(&world.state, &request, world.now).unwrap());

@@ -61,7 +61,7 @@ fn the_same_path_on_another_node_is_other_data() {
 }
 
 #[test]
-fn inherited_anonymous_volumes_survive_prunes_and_deployments_but_need_upgraded_nodes() {
+fn inherited_anonymous_volumes_survive_prunes_and_deployments() {
     let mut world = removed(&volume(""));
     assert!(!crate::needs::needs(&world.state, "n2").has_volume(KEPT));
     world.service("pg", 0, &[], |spec| {
@@ -73,8 +73,7 @@ fn inherited_anonymous_volumes_survive_prunes_and_deployments_but_need_upgraded_
     let mut file = docker::ServiceSpec { labels: None, ..present.clone() };
     protection::carry(&world.state, Some(present), &mut file, Omission::Keeps).unwrap();
     assert_eq!(file.labels.unwrap()[ANONYMOUS_OF], "svc-db");
-    let checked = anonymous::check_handover(&world.state, None, present);
-    assert!(matches!(checked, Err(anonymous::HandoverError::Outdated(_))));
+    assert_eq!(anonymous::check_handover(present), Ok(()));
 }
 
 #[test]

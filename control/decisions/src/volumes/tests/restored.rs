@@ -123,9 +123,6 @@ fn without_a_claim_a_task_takes_the_newest_copy_or_waits_for_it() {
 #[test]
 fn a_broken_move_leaves_the_source_current_and_a_complete_one_marks_both() {
     let mut world = with_database();
-    for node in NODES {
-        world.set_node(node, |node| node.description.as_mut().unwrap().knows_moves = true);
-    }
     world.apply(begin_move(&world).unwrap());
     report(&mut world, &[CopyMark { generation: 1, ..copied(5) }, superseded(1)]);
     set_state(&mut world, "n2", NodeState::Down);

@@ -19,7 +19,6 @@ fn with_web(replicas: i64, edit: impl FnOnce(&mut docker::ServiceSpec)) -> World
         world.set_node(id, |node| {
             let description = node.description.as_mut().unwrap();
             description.volume_marks = Some(Vec::new());
-            description.knows_moves = true;
         });
     }
     world.service("web", replicas, &[], |spec| {
@@ -94,7 +93,7 @@ fn without_the_label_or_on_a_disposable_volume_each_node_has_its_own_copy() {
 fn a_shared_volume_can_have_backups_and_a_standby() {
     let world = with_web(3, one);
     for name in [BACKUP, STANDBY] {
-        let check = |spec| protection::check_service(&world.state, &spec, name);
+        let check = |spec| protection::check_service(&spec, name);
         check(edited(&world, |_| {})).unwrap();
         let per_node = edited(&world, |spec| spec.labels = None);
         assert!(check(per_node.clone()).unwrap_err().contains(VOLUME_COPIES));

@@ -2,7 +2,6 @@
 use super::{Sender, url_of};
 use serde_json::json;
 use shoal_alert_decisions::Message;
-use shoal_decisions::check_managers;
 use shoal_manager::{clock, edit};
 use shoal_model::{
     Change, ControlError, ErrorKind, Finding, State,
@@ -78,7 +77,6 @@ impl Sender {
 }
 
 fn add(state: &State, name: &str, receiver: &Receiver) -> Result<Vec<Change>, String> {
-    check_managers(state, "an alert")?;
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     if !is_plain || name.len() > MAX_NAME || !name.starts_with(char::is_alphanumeric) {
         return Err(format!(

@@ -41,11 +41,7 @@ impl Runner {
         let plan = store.read(|state| backups::plan(state, &set, request))?;
         tracing::debug!(?plan, "restoring a set");
         let there = RestoreRequest { node: Some(plan.node.clone()), ..request.clone() };
-        let mut lines = if plan.is_at_once {
-            self.install_at_once(&plan, &set, &there).await?
-        } else {
-            self.install_each(&plan).await?
-        };
+        let mut lines = self.install_at_once(&plan, &set, &there).await?;
         for step in &plan.steps {
             lines.extend(self.make_current(&plan, step, &there).await?);
         }
@@ -83,27 +79,6 @@ impl Runner {
             let kept =
                 |name| format!("The previous content is kept in the volume {name} on that node.");
             lines.extend(part.replaced.map(kept));
-        }
-        Ok(lines)
-    }
-
-    /// For a node with version 0.4.0.
-    async fn install_each(&self, plan: &Plan) -> Result<Vec<String>, Failure> {
-        let mut lines = Vec::new();
-        for step in &plan.steps {
-            let volume = step.claimed().unwrap_or_default();
-            let line =
-                self.own_command(&["volume", "restore", "--node", &plan.node, "--", volume])?;
-            match self.feed(&step.snapshot, &line).await {
-                Ok(output) => {
-                    lines.push(restored(plan, step));
-                    lines.extend(output.lines().skip(1).map(str::to_owned));
-                }
-                Err(failure) => {
-                    lines.push(format!("{volume} is not restored: {failure}"));
-                    return Err(lines.join("\n").into());
-                }
-            }
         }
         Ok(lines)
     }

@@ -12,9 +12,6 @@ use shoal_model::{
 };
 use shoal_restic::Access;
 
-/// Bytes of the archive of a directory without entries.
-const EMPTY_ARCHIVE: u64 = 4_096;
-
 /// A new snapshot.
 pub(super) struct Written {
     pub(super) snapshot: Snapshot,
@@ -77,13 +74,6 @@ impl Runner {
         let node =
             self.manager.store().read(|state| state.nodes.get(asked.node.as_ref()?).cloned());
         let node = node.ok_or_else(|| format!("no ready node has volume {names}"))?;
-        if !backups::knows_sets(&node) {
-            let mut outcomes = Vec::new();
-            for series in set {
-                outcomes.push(self.save_alone(series, &node).await);
-            }
-            return Ok(outcomes);
-        }
         let new = self.new_snapshot(&asked.name).await?;
         let places = Vec::from_iter(set.iter().filter_map(|series| series.place.clone()));
         let mut copies = NodeSet::new(self, &node.id);
@@ -130,22 +120,6 @@ impl Runner {
             outcomes.push(Ok(Written::new(snapshot, node, is_empty, gaps.collect())));
         }
         Ok(outcomes)
-    }
-
-    /// Saves a named volume of a node with version 0.4.0.
-    async fn save_alone(&self, series: &Series, node: &Node) -> Outcome {
-        let volume = Part::of(&series.name).to_string();
-        let source = self.own_command(&["volume", "backup", "--node", &node.id, "--", &volume])?;
-        let snapshot = self.write(&self.new_snapshot(&series.name).await?, &source).await?;
-        let gap = Gap {
-            what: format!(
-                "any other data of its task at that moment, because {} has an earlier version",
-                node.hostname()
-            ),
-            remedy: format!("upgrade {}", node.hostname()),
-        };
-        let is_empty = snapshot.size <= EMPTY_ARCHIVE;
-        Ok(Written::new(snapshot, node, is_empty, vec![gap]))
     }
 }
 

@@ -76,24 +76,10 @@ impl Manager {
         &self,
         call: Call,
     ) -> Result<R, ControlError> {
-        self.check_for_earlier_leader(&call)?;
         let value = self.call_with_retries(&call).await?;
         serde_json::from_value(value).map_err(|e| {
             refuse(ErrorKind::Unknown, format!("the leader's response is not understood: {e}"))
         })
-    }
-
-    /// Refuses what a leader of an earlier version might accept, and get wrong.
-    fn check_for_earlier_leader(&self, call: &Call) -> Result<(), ControlError> {
-        let (id, spec) = match call {
-            Call::User(ControlCall::CreateService { spec, .. }) => (None, spec),
-            Call::User(ControlCall::UpdateService { id, spec, rollback: false, .. }) => {
-                (Some(id.as_str()), spec)
-            }
-            _ => return Ok(()),
-        };
-        self.store().read(|state| super::validate::egress_policy(state, id, spec))?;
-        self.store().read(|state| super::validate::policy_for_managers(state, id, spec))
     }
 
     async fn call_with_retries(&self, call: &Call) -> Result<Value, ControlError> {

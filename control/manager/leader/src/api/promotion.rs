@@ -53,8 +53,8 @@ fn lacks_family(from: &Node, to: &Node) -> bool {
         && addresses(from).all(|own| own.is_ipv4() != advertised.is_ipv4())
 }
 
-/// The advertised address comes first. Empty for an earlier version, which does not report both.
+/// The advertised address comes first.
 fn addresses(node: &Node) -> impl Iterator<Item = SocketAddr> {
-    let description = node.description.iter().filter(|description| description.knows_call_backs);
+    let description = node.description.iter();
     description.flat_map(|description| [description.control_addr, description.other_addr]).flatten()
 }

@@ -218,9 +218,8 @@ fn check_against_others(
     check_ports(state, id, spec).map_err(invalid)?;
     check_ports_unneeded(state, id, spec, clock::now().max(state.latest())).map_err(invalid)?;
     crate::http::check_service(state, id, spec)?;
-    validate::policy_for_managers(state, id, spec)?;
     validate::balancing(state, id, spec)?;
-    validate::egress_policy(state, id, spec)?;
+    validate::egress_policy(state, spec)?;
     shoal_decisions::check_policy_gaps(state, id, spec)
         .map_err(|gap| invalid(format!("{gap}: {}", shoal_decisions::PolicyGap::REMEDY)))?;
     validate::fixed_addresses(state, id, spec)?;
@@ -228,8 +227,8 @@ fn check_against_others(
     check_canary(state, id, spec)?;
     shoal_decisions::check_schedule(state, spec, clock::now()).map_err(invalid)?;
     shoal_decisions::standby::check_labels(state, spec).map_err(invalid)?;
-    shoal_decisions::backups::check_labels(state, spec).map_err(invalid)?;
-    shoal_decisions::anonymous::check_handover(state, id, spec).map_err(invalid)?;
+    shoal_decisions::backups::check_labels(spec).map_err(invalid)?;
+    shoal_decisions::anonymous::check_handover(spec).map_err(invalid)?;
     shoal_decisions::dangers::check(state, spec).map_err(invalid)?;
     check_dependencies(state, spec)
 }

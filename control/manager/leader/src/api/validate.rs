@@ -1,7 +1,5 @@
 //! Checks specifications of services and networks. Errors have Docker's texts. A field that this
 //! version does not support is refused by its name: no field is accepted and then ignored.
-pub(crate) use requests::policy_for_managers;
-
 use crate::error::invalid;
 use shoal_container_spec::check_service;
 use shoal_decisions::{Constraint, calls, check_references, requested_ports, uses_vip};

@@ -1,6 +1,6 @@
 //! What users ask about the proxy, and what it forbids their services.
 use super::{
-    Http, guards, placement,
+    Http, guards,
     services::Sources,
     stored::{self, CERTIFICATES, ONLY, SETTINGS},
 };
@@ -12,8 +12,8 @@ use serde::Deserialize;
 use serde_json::Value;
 use shoal_labels::HTTP_HOST;
 use shoal_model::{
-    Change, Content, ControlError, Dependency, DependencyKind, ErrorKind, HttpCall, NodeState,
-    State, docker, host_mode_ports, requested_ports, some_of,
+    Change, Content, ControlError, Dependency, DependencyKind, ErrorKind, HttpCall, State, docker,
+    host_mode_ports, requested_ports,
 };
 use shoal_routes::{Challenge, KeyedChain, Overview, Resolver, Settings};
 use std::{collections::BTreeMap, fmt::Display};
@@ -108,13 +108,6 @@ fn forget_records(state: &State) -> Vec<Change> {
 /// Checks settings against the cluster.
 fn check(state: &State, settings: &Settings) -> Result<(), ControlError> {
     let unmet = |text: String| Err(ControlError::new(ErrorKind::FailedPrecondition, text));
-    let up = state.nodes.values().filter(|node| node.status.state != NodeState::Down);
-    let earlier = up.filter(|node| placement::is_of_earlier_version(node));
-    if let Some(nodes) = some_of(earlier.map(|node| node.hostname())) {
-        return unmet(format!(
-            "node {nodes} has an earlier version, without the proxy: upgrade it first"
-        ));
-    }
     if state.ingress().is_none() {
         return unmet("the proxy needs an ingress network, but there is none".to_owned());
     }

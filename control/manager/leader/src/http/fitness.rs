@@ -1,10 +1,8 @@
 //! Whether new settings can work on the cluster's nodes, and with its secrets.
 use super::{Http, findings::finding, stored};
-use shoal_model::{
-    ControlError, ErrorKind, Fault, Finding, Node, NodeState, Role, Severity, State, some_of,
-};
+use shoal_model::{ControlError, ErrorKind, Fault, Finding, Severity, State};
 use shoal_proxy_certificates::{Cluster, check_resolver, default_entry};
-use shoal_routes::{Challenge, Resolver, Settings};
+use shoal_routes::{Challenge, Settings};
 
 impl Http {
     /// What is stored already passes, so that one fault does not prevent the repair of another. In a
@@ -56,53 +54,5 @@ fn check_cluster(state: &State, before: &Settings, settings: &Settings) -> Resul
     if let Some(name) = settings.aliases.keys().find(is_unknown) {
         return Err(format!("no network of the cluster with names is called {name}"));
     }
-    check_profiles(state, before, settings)?;
-    let is_earlier = |node: &&Node| {
-        node.status.state != NodeState::Down
-            && node.description.as_ref().is_some_and(|own| own.engine_version.starts_with("0.3."))
-    };
-    let earlier = some_of(state.nodes.values().filter(is_earlier).map(|node| node.hostname()));
-    match earlier.zip(recent_key(settings)) {
-        Some((nodes, key)) => {
-            Err(format!("node {nodes} has an earlier version, with no key {key}: upgrade it first"))
-        }
-        None => Ok(()),
-    }
-}
-
-/// Rejects a new profile while a manager could become the leader and order without it.
-fn check_profiles(state: &State, before: &Settings, settings: &Settings) -> Result<(), String> {
-    let has_new = settings.resolvers.iter().any(|(name, resolver)| {
-        resolver.profile.is_some()
-            && before.resolvers.get(name).is_none_or(|old| old.profile != resolver.profile)
-    });
-    let older = state.nodes.values().filter(|node| {
-        node.role == Role::Manager
-            && node.description.as_ref().is_some_and(|own| own.engine_version.starts_with("0.4."))
-    });
-    match some_of(older.map(|node| node.hostname())) {
-        Some(managers) if has_new => {
-            Err(format!("manager {managers} has a version without ACME profiles: upgrade it first"))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// A setting that a node of 0.3.0 would ignore.
-fn recent_key(settings: &Settings) -> Option<&'static str> {
-    let any = |has: fn(&Resolver) -> bool| settings.resolvers.values().any(has);
-    let has_zones =
-        any(|one| matches!(one.challenge, Challenge::Cloudflare { zone_secret: Some(_), .. }));
-    let keys = [
-        ("aliases", !settings.aliases.is_empty()),
-        ("refuse-encoded", settings.entry_points.values().any(|at| at.refuse_encoded.is_some())),
-        ("raw-paths", settings.entry_points.values().any(|at| at.raw_paths)),
-        ("proxy-protocol", settings.entry_points.values().any(|at| at.proxy_protocol.is_some())),
-        ("default-certificate", settings.default_certificate.is_some()),
-        ("delay-seconds", any(|one| one.delay_seconds.is_some())),
-        ("propagation-seconds", any(|one| one.propagation_seconds.is_some())),
-        ("exclusive-hosts", settings.has_exclusive_hosts()),
-        ("zone-secret", has_zones),
-    ];
-    keys.into_iter().find_map(|(key, is_set)| is_set.then_some(key))
+    Ok(())
 }

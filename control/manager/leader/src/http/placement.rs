@@ -27,15 +27,8 @@ pub(super) fn selects(settings: &Settings, node: &Node) -> bool {
     settings.node_label.as_deref().is_none_or(|label| node.has_label(label))
 }
 
-pub(super) fn is_of_earlier_version(node: &Node) -> bool {
-    node.description.as_ref().is_some_and(|description| !description.knows_http)
-}
-
 /// Why the managers cannot give a node the proxy.
 pub(super) fn obstacle(state: &State, node: &Node) -> Option<String> {
-    if is_of_earlier_version(node) {
-        return Some("it has an earlier version, without the proxy".to_owned());
-    }
     if state.ingress().is_none() {
         return Some("the cluster has no ingress network".to_owned());
     }
@@ -68,8 +61,8 @@ impl Reached {
             names.iter().map(move |name| format!("{name}{ALIAS_ON}{network}"))
         }));
         let changed = state.nodes.values().filter_map(|node| {
-            let can = node.description.as_ref().is_some_and(|description| description.knows_http);
-            let is_selected = can && settings.is_some_and(|settings| selects(settings, node));
+            let is_selected = node.description.is_some()
+                && settings.is_some_and(|settings| selects(settings, node));
             let present = attachment(node);
             let wanted = state.ingress().filter(|_| is_selected).map(|ingress| {
                 let network_id = ingress.id.clone();

@@ -24,8 +24,7 @@ impl Leader {
     async fn start() -> Leader {
         let ((directory, store), stop) = (new_store().await, CancellationToken::new());
         let nodes = [("edge", "web"), ("inner", "other")].map(|(id, label)| {
-            let description =
-                NodeDescription { knows_http: true, hostname: id.into(), ..Default::default() };
+            let description = NodeDescription { hostname: id.into(), ..Default::default() };
             let labels = [(label.to_owned(), String::new())].into();
             Object::Node(Box::new(shoal_model::Node {
                 description: Some(description),
@@ -151,7 +150,7 @@ async fn a_port_is_the_proxys_or_a_services_unless_it_replaces_that_one() {
 }
 
 #[tokio::test]
-async fn settings_that_cannot_work_or_that_a_node_would_ignore_are_refused() {
+async fn settings_that_cannot_work_are_refused() {
     let leader = Leader::start().await;
     let challenge = json!({ "cloudflare": { "secret": "gone" } });
     let zone = json!({ "directory": "https://ca.test/", "challenge": challenge });
@@ -163,31 +162,7 @@ async fn settings_that_cannot_work_or_that_a_node_would_ignore_are_refused() {
         let error = leader.set(settings).await.unwrap_err();
         assert!(error.contains(cause), "{error}");
     }
-    let engine_version = "0.3.0-dev".to_owned();
-    let description =
-        Some(NodeDescription { knows_http: true, engine_version, ..Default::default() });
-    let old = shoal_model::Node { description, ..node("old") };
-    leader.change(Change::Put(Object::Node(Box::new(old)))).await;
-    let guarded = json!({ "entry-points": { "web": { "port": 80, "refuse-encoded": "/" } } });
-    assert!(leader.set(guarded).await.unwrap_err().contains("no key refuse-encoded: upgrade"));
     leader.set(json!({})).await.unwrap();
-}
-
-#[tokio::test]
-async fn a_new_profile_is_rejected_while_a_manager_would_ignore_it() {
-    let leader = Leader::start().await;
-    let with = |profile: &str| {
-        let resolver = json!({ "directory": "https://ca.test/", "profile": profile });
-        json!({ "resolvers": { "office": resolver } })
-    };
-    leader.set(with("tlsserver")).await.unwrap();
-    let engine_version = "0.4.0-dev".to_owned();
-    let description =
-        Some(NodeDescription { knows_http: true, engine_version, ..Default::default() });
-    let old = shoal_model::Node { description, role: shoal_model::Role::Manager, ..node("old") };
-    leader.change(Change::Put(Object::Node(Box::new(old)))).await;
-    leader.set(with("tlsserver")).await.unwrap();
-    assert!(leader.set(with("shortlived")).await.unwrap_err().contains("without ACME profiles"));
 }
 
 #[tokio::test]

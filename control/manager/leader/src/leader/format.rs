@@ -1,7 +1,7 @@
 //! Migrates the state to the newest data format, a day after all managers have come to read it. Until
 //! then an upgrade can be taken back without a command.
 use crate::error::refuse;
-use shoal_decisions::{check_managers, wants_protection};
+use shoal_decisions::wants_protection;
 use shoal_model::{
     ControlCall, ControlError, DataFormat, ErrorKind, Node, Role, State, access::TokenCall,
     alerts::AlertCall, backups::BackupCall, docker, floating::AddressCall, network_plugin,
@@ -91,7 +91,7 @@ pub(crate) fn check_return(state: &State) -> Result<(), ControlError> {
 }
 
 /// A new cluster has format 6 for its first day, too. So the first use of a feature that needs records
-/// migrates at once. With a manager of an earlier version the call itself is refused.
+/// migrates at once.
 pub(crate) async fn prepare_for(store: &Store, call: &ControlCall) -> Result<(), StoreError> {
     if store.read(|state| migrates_for(state, call)) {
         store.set_format(DataFormat::V7).await?;
@@ -112,7 +112,7 @@ pub(crate) fn migrates_for(state: &State, call: &ControlCall) -> bool {
         | ControlCall::Address(AddressCall::Create(_)) => true,
         _ => false,
     };
-    needs_records && state.format() == DataFormat::V6 && check_managers(state, "").is_ok()
+    needs_records && state.format() == DataFormat::V6
 }
 
 #[cfg(test)]
@@ -124,24 +124,14 @@ mod tests {
     use tokio::time::timeout;
 
     #[tokio::test]
-    async fn a_plugins_network_needs_managers_that_know_it() {
+    async fn a_plugins_network_needs_format_7() {
         let (_directory, store) = testing::new_store().await;
-        let description = Some(NodeDescription::default());
-        let manager_addr = "127.0.0.1:2377".parse().ok();
-        let manager = Node { role: Role::Manager, description, manager_addr, ..testing::node("n") };
-        store.propose(vec![Change::Put(Object::Node(Box::new(manager)))]).await.unwrap();
         let (name, driver) = ("lan".to_owned(), Some("weave".to_owned()));
         let spec = docker::NetworkCreateRequest { name, driver, ..Default::default() };
         let call = ControlCall::CreateNetwork { request: Box::new(spec.clone()) };
-        prepare_for(&store, &call).await.unwrap();
         let refusal = store.read(|state| check_network(state, &spec)).unwrap_err();
         assert!(refusal.message.contains("upgrade all managers"), "{refusal:?}");
 
-        let upgrade = |node: &mut Node| {
-            let description = node.description.as_mut().unwrap();
-            (description.data_format, description.knows_failover) = (7, true);
-        };
-        edit::node(&store, "n", upgrade).await.unwrap();
         prepare_for(&store, &call).await.unwrap();
         store.read(|state| check_network(state, &spec)).unwrap();
         store.read(check_return).unwrap();

@@ -5,8 +5,7 @@
 use crate::{clock, error::from_store, leader::Term};
 use shoal_common::boxed;
 use shoal_model::{
-    BanAction, BanChange, BanOutcome, BanRequest, BanUpdate, ControlError, Role, State, Timestamp,
-    some_of,
+    BanChange, BanOutcome, BanRequest, BanUpdate, ControlError, Role, State, Timestamp,
 };
 use shoal_rpc::{BanPart, ChangeBansReply};
 use shoal_store::Store;
@@ -101,14 +100,6 @@ fn decide(
     let (change, mut outcome) =
         state.bans.list().decide(request, (node, is_worker), clock::now())?;
     outcome.cluster = true;
-    let described = state.nodes.values().filter_map(|node| node.description.as_ref());
-    let earlier = described.filter(|description| !description.knows_bans);
-    if matches!(request.action, BanAction::Ban { .. })
-        && let Some(nodes) = some_of(earlier.map(|description| &description.hostname))
-    {
-        let text = "has an earlier version, which neither enforces bans nor keeps them";
-        outcome.warnings.push(format!("node {nodes} {text}"));
-    }
     Ok((change, outcome))
 }
 

@@ -22,13 +22,6 @@ pub(super) fn request(
     let Some(session) = manager.term()?.sessions.get(node) else {
         return Err(Status::failed_precondition("the node is not connected to the leader"));
     };
-    let calls_back = manager.store.read(|state| {
-        let description = state.nodes.get(node).and_then(|node| node.description.as_ref());
-        description.is_some_and(|description| description.knows_call_backs)
-    });
-    if !calls_back {
-        return Err(Status::failed_precondition("the node has an earlier version"));
-    }
     let booking = manager.switchboard.book(caller);
     let mut booking = booking.map_err(|limit| Status::failed_precondition(limit.to_string()))?;
     let order = Kind::CallBack(booking.called_ticket().to_message());

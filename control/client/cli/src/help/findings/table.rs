@@ -169,8 +169,8 @@ entries! {
         }
         PortConflict {
             meaning: "A port is already used by another service, a container, a host process or \
-                the cluster itself, or a node is too old to publish it on one address.",
-            fix: "Choose another port, or stop whatever uses it. Upgrade a node that is too old.",
+                the cluster itself.",
+            fix: "Choose another port, or stop whatever uses it.",
             guide: "network/published-ports.md",
         }
         FirewallBypassed {
@@ -425,12 +425,6 @@ entries! {
                 each other.",
             guide: "network/readiness-checks.md",
         }
-        CheckIgnored {
-            meaning: "A node's version ignores readiness checks, so it sends traffic to tasks that \
-                fail them.",
-            fix: "Upgrade or remove that node.",
-            guide: "operate/upgrade.md",
-        }
     }
     "Updates and scaling" {
         UpdatePaused {
@@ -470,9 +464,9 @@ entries! {
     "Labels" {
         GuardIgnored {
             meaning: "A label that should protect something has no effect. It is misspelt or \
-                misplaced, the policy is in watch mode, or a node is too old for it.",
-            fix: "Correct the label or move it to `deploy.labels`, remove `{WATCH}`, or upgrade \
-                the node. Treat the service as unprotected until then.",
+                misplaced, or the policy is in watch mode.",
+            fix: "Correct the label or move it to `deploy.labels`, or remove `{WATCH}`. Treat \
+                the service as unprotected until then.",
             guide: "reference/labels.md",
         }
         LabelIgnored {

@@ -29,7 +29,7 @@ impl World {
         let before = present.map(|service| &service.spec);
         protection::carry(state, before, &mut spec, Omission::Keeps)
             .map_err(|error| error.to_string())?;
-        backups::check_labels(state, &spec).map_err(|error| error.to_string())?;
+        backups::check_labels(&spec).map_err(|error| error.to_string())?;
         dangers::check(state, &spec).map_err(|error| error.to_string())?;
         let auth = RegistryAuth::Present;
         let changes = if let Some(present) = present {

@@ -4,7 +4,7 @@ use super::{
     *,
 };
 use crate::{HealthReports, cluster_status, testing::volume};
-use shoal_model::{Role, ServiceTaskCounts, docker::ServiceSpec};
+use shoal_model::{ServiceTaskCounts, docker::ServiceSpec};
 use std::collections::BTreeSet;
 
 fn with_volume(spec: &mut ServiceSpec) {
@@ -263,33 +263,6 @@ fn in_a_full_subnet_the_successor_gets_the_old_address_before_other_tasks() {
         let networks = Vec::from_iter(task.networks.iter().map(|held| &held.network_id));
         assert_eq!(networks, ["net-small", "net-wide"]);
     }
-}
-
-#[test]
-fn an_older_node_gets_no_task_without_its_addresses() {
-    let mut world = full_subnet();
-    let fitting = serving(&world).len();
-    world.node("n4");
-    world.set_node("n4", |node| node.description.as_mut().unwrap().knows_handover = false);
-    world.update("web");
-    world.settle();
-    assert!(world.tasks("web").iter().all(|task| !task.lacks_addresses));
-    assert_eq!(fewest_serving(&mut world), fitting - 1);
-    assert_eq!(status(&world).0, UpdateState::Completed);
-}
-
-#[test]
-fn no_task_waits_for_a_handover_that_an_older_manager_would_misread() {
-    let mut world = service(1, |_| {});
-    world.set_node("n3", |node| {
-        node.role = Role::Manager;
-        node.manager_addr = Some("192.0.2.3:2377".to_owned());
-        node.description.as_mut().unwrap().knows_handover = false;
-    });
-    world.update("web");
-    assert_eq!(made(&mut world).replaces, None);
-    fewest_serving(&mut world);
-    assert_eq!(status(&world).0, UpdateState::Completed);
 }
 
 #[test]

@@ -1,31 +1,22 @@
-//! Rejects load-balancing labels that clients would bypass, or that a node would ignore.
+//! Rejects load-balancing labels that clients would bypass.
 use super::{Verdict, check};
-use crate::error::invalid;
-use shoal_common::durations;
 use shoal_decisions::network_of;
 use shoal_labels::{
-    CANARY_OF, CHECK, GROUP, HTTP_PORTS, PREFER, SCALE_MIN, SECOND_NAME, STANDBY, STANDBY_PAUSE,
-    STANDBY_TAKEOVER, TRANSPORT, VERIFY_WAIT, WAIT,
+    CANARY_OF, CHECK, GROUP, HTTP_PORTS, PREFER, SCALE_MIN, SECOND_NAME, TRANSPORT, WAIT,
 };
 use shoal_model::{
     NodeNetwork, ServiceOptions, State, Transport, attachments, checks::MAX_MEMBERS, docker,
-    some_of, uses_routing_mesh, uses_vip,
+    uses_routing_mesh, uses_vip,
 };
-
-/// The durations that 0.5.0 also reads in quotes.
-const QUOTABLE_EARLIER: [&str; 5] = [WAIT, VERIFY_WAIT, STANDBY, STANDBY_TAKEOVER, STANDBY_PAUSE];
 
 /// `id` is the service's, if it exists.
 pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -> Verdict {
-    readable_times(state, id, spec)?;
     let options = ServiceOptions::of(spec);
     if options.is_checked {
         needs_balancer(state, spec, CHECK)?;
-        needs_version(state, id, CHECK)?;
     }
     if options.wait_seconds.is_some() {
         needs_balancer(state, spec, WAIT)?;
-        needs_version(state, id, WAIT)?;
         check(
             options.transport != Transport::Direct,
             format_args!(
@@ -38,34 +29,6 @@ pub(crate) fn balancing(state: &State, id: Option<&str>, spec: &docker::ServiceS
     }
     if options.group().is_some() {
         group(state, id, spec, &options)?;
-    }
-    Ok(())
-}
-
-/// Nodes of 0.5.0 read only Go's format. They would withdraw every task of a service whose check
-/// has another one.
-fn readable_times(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -> Verdict {
-    let present = id.and_then(|id| state.services.get(id));
-    let times = shoal_labels::ALL.iter().filter(|row| row.value.is_time());
-    // Earlier versions already accept a number of seconds for this one.
-    for row in times.filter(|row| row.name != shoal_labels::HTTP_TIMEOUT) {
-        let Some(value) = label(spec, row.name) else { continue };
-        let unquoted = value.trim_matches(['"', '\'']);
-        let as_read_earlier = if QUOTABLE_EARLIER.contains(&row.name) { unquoted } else { value };
-        let is_new_format = shoal_labels::parse_time(row.name, value).is_ok()
-            && durations::parse(as_read_earlier).is_err();
-        if !is_new_format || present.is_some_and(|old| label(&old.spec, row.name) == Some(value)) {
-            continue;
-        }
-        let nodes = state.nodes.values().filter_map(|node| node.description.as_ref());
-        let earlier = nodes.filter(|node| !node.knows_local_policies);
-        if let Some(nodes) = some_of(earlier.map(|node| &node.hostname)) {
-            return Err(invalid(format!(
-                "label {}: node {nodes} has an earlier version, which may not read {value:?}: \
-                 write it like 90s or 1h30m, or upgrade that node first",
-                row.name
-            )));
-        }
     }
     Ok(())
 }
@@ -123,22 +86,6 @@ fn needs_balancer(state: &State, spec: &docker::ServiceSpec, label: &str) -> Ver
     )
 }
 
-/// A service that has the label already can still be changed.
-fn needs_version(state: &State, id: Option<&str>, label: &str) -> Verdict {
-    let present = id.and_then(|id| state.services.get(id)?.spec.labels.as_ref());
-    if present.is_some_and(|labels| labels.contains_key(label)) {
-        return Ok(());
-    }
-    let nodes = state.nodes.values().filter_map(|node| node.description.as_ref());
-    match some_of(nodes.filter(|node| !node.knows_checks).map(|node| &node.hostname)) {
-        None => Ok(()),
-        Some(nodes) => Err(invalid(format!(
-            "label {label}: node {nodes} has an earlier version, which would ignore it: upgrade \
-             or remove that node first"
-        ))),
-    }
-}
-
 /// A name with both VIPs would send writes to replicas.
 fn added_name(state: &State, spec: &docker::ServiceSpec, label: &str, name: &str) -> Verdict {
     let networks = attachments(spec);
@@ -156,7 +103,6 @@ fn added_name(state: &State, spec: &docker::ServiceSpec, label: &str, name: &str
 mod tests {
     use super::*;
     use serde_json::{Value, json};
-    use shoal_model::{Change, Node, Object};
 
     fn refusal(state: &State, labels: &Value, network: &str, mode: &str) -> String {
         let spec = json!({
@@ -187,16 +133,5 @@ mod tests {
         for (other, value) in [(HTTP_PORTS, "80"), (PREFER, "near"), (SCALE_MIN, "0")] {
             assert!(refusal(json!({CHECK: "tcp:1", GROUP: "pg", other: value})).contains(other));
         }
-    }
-
-    #[tokio::test]
-    async fn a_label_is_rejected_while_a_node_would_ignore_it() {
-        let (_directory, store) = crate::testing::new_store().await;
-        let node = Node { description: Some(Default::default()), ..crate::testing::node("a") };
-        store.propose(vec![Change::Put(Object::Node(Box::new(node)))]).await.unwrap();
-        let refusal = |labels| store.read(|state| refusal(state, &labels, "app", "vip"));
-        assert!(refusal(json!({CHECK: "tcp:1"})).contains("earlier version"));
-        assert!(refusal(json!({WAIT: "9s"})).contains("earlier version"));
-        assert_eq!(refusal(json!({})), "");
     }
 }

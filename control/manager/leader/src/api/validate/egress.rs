@@ -4,21 +4,14 @@ use super::{Verdict, check};
 use crate::error::invalid;
 use shoal_decisions::unfiltered_network;
 use shoal_labels::{ALLOW_TO, PRIVILEGED, WATCH};
-use shoal_model::{
-    Privileges, State, attachments, docker, has_egress_policy, own_resolvers, some_of,
-};
+use shoal_model::{Privileges, State, attachments, docker, own_resolvers};
 use shoal_policy::Policy;
 use std::net::SocketAddr;
 
 /// Port of DNS (RFC 1035).
 const DNS: u16 = 53;
 
-/// `id` is the service's, if it exists.
-pub(crate) fn egress_policy(
-    state: &State,
-    id: Option<&str>,
-    spec: &docker::ServiceSpec,
-) -> Verdict {
+pub(crate) fn egress_policy(state: &State, spec: &docker::ServiceSpec) -> Verdict {
     let policy = Policy::parse(|name| spec.labels.as_ref()?.get(name)).map_err(invalid)?;
     let Some(policy) = policy else { return Ok(()) };
     let label = if policy.watches { WATCH } else { ALLOW_TO };
@@ -45,29 +38,17 @@ pub(crate) fn egress_policy(
             ),
         )?;
     }
-    // A service that has a policy can still be changed. Its tasks avoid such nodes.
-    if id.and_then(|id| state.services.get(id)).is_some_and(|old| has_egress_policy(&old.spec)) {
-        return Ok(());
-    }
-    let described = state.nodes.values().filter_map(|node| node.description.as_ref());
-    let earlier = described.filter(|node| !node.knows_egress_policies);
-    some_of(earlier.map(|node| &node.hostname)).map_or(Ok(()), |nodes| {
-        Err(invalid(format!(
-            "label {label}: node {nodes} has an earlier version, which would ignore it: upgrade \
-             or remove that node first"
-        )))
-    })
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::{Value, json};
-    use shoal_model::{Change, Node, NodeDescription, Object};
 
     fn refusal(state: &State, labels: Value, template: Value) -> String {
         let spec = json!({"Labels": labels, "TaskTemplate": template});
-        let verdict = egress_policy(state, None, &serde_json::from_value(spec).unwrap());
+        let verdict = egress_policy(state, &serde_json::from_value(spec).unwrap());
         verdict.err().map(|error| error.message).unwrap_or_default()
     }
 
@@ -87,21 +68,5 @@ mod tests {
         assert!(
             refusal(&state, json!({WATCH: "yes"}), json!({})).contains("true, egress or false")
         );
-    }
-
-    #[tokio::test]
-    async fn a_list_is_refused_while_a_node_would_ignore_it() {
-        let (_directory, store) = crate::testing::new_store().await;
-        for (id, knows_egress_policies) in [("a", true), ("b", false)] {
-            let said = NodeDescription {
-                knows_egress_policies,
-                hostname: id.into(),
-                ..Default::default()
-            };
-            let node = Node { description: Some(said), ..crate::testing::node(id) };
-            store.propose(vec![Change::Put(Object::Node(Box::new(node)))]).await.unwrap();
-            let refusal = store.read(|state| refusal(state, json!({ALLOW_TO: ""}), json!({})));
-            assert_eq!(refusal.contains("node b has an earlier version"), !knows_egress_policies);
-        }
     }
 }
