@@ -7,6 +7,7 @@ use crate::{
     moves::VolumeMove,
     network_requests::is_node_local,
     progress::{JobStatus, UpdateStatus},
+    protocol::ProtocolLevel,
     task::PublishedPort,
     time::Timestamp,
     volumes::{CopyMark, VolumeClaim},
@@ -187,6 +188,9 @@ pub struct NodeDescription {
     pub memory_bytes: i64,
     /// Version of this program on the node, with its commit.
     pub engine_version: String,
+    /// What that version understands.
+    #[serde(flatten, with = "crate::protocol::described")]
+    pub level: ProtocolLevel,
     /// Labels of the daemon (`--label`).
     pub engine_labels: BTreeMap<String, String>,
     /// Its drivers, in order. Empty: the node does not report them.
@@ -202,10 +206,10 @@ pub struct NodeDescription {
     /// Those of them that do not tie tasks to this node, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disposable_volumes: Vec<String>,
-    /// The marks of `volumes`, in the same order. `None`: an earlier version, which has none.
+    /// The marks of `volumes`, in the same order. `None` in a description stored before 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_marks: Option<Vec<CopyMark>>,
-    /// Address at which it listens for other nodes. `None`: an earlier version.
+    /// Address at which it listens for other nodes. `None` in a description stored by 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub control_addr: Option<SocketAddr>,
     /// The port that it is bound to, if that is not the one of `control_addr`.
@@ -214,43 +218,9 @@ pub struct NodeDescription {
     /// Its control port in the other address family, if the host has both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_addr: Option<SocketAddr>,
-    /// Whether it calls back when another node cannot connect to it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_call_backs: bool,
     /// Whether its tunnel accepts AES-256-GCM beside WireGuard's own cipher.
     #[serde(default)]
     pub accepts_aes: bool,
-    /// Whether it asks other nodes which connections are their proxies', and tells them of its own.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_drains: bool,
-    /// Whether it runs and obeys readiness checks, and lets connections wait for their service.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_checks: bool,
-    /// Whether it applies `allow-from` to host-mode ports and to tasks on its bridge.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_local_policies: bool,
-    /// Whether it enforces bans, and as a manager keeps them.
-    ///
-    /// Every release since 0.3.0 sets this, `knows_http` and `knows_moves`. The leader still checks
-    /// them, because it rejects no node for its version: a node that has missed several upgrades
-    /// would silently ignore bans, request policies and volume moves.
-    #[serde(default)]
-    pub knows_bans: bool,
-    /// Whether it knows placement groups, shared networks and tasks that may finish.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_sharing: bool,
-    /// Whether it knows [`crate::Task::replaces`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_handover: bool,
-    /// Whether it can run the HTTP proxy, and lets other nodes' proxies reach its tasks.
-    #[serde(default)]
-    pub knows_http: bool,
-    /// Whether it sends and receives volumes, and as a manager keeps their moves.
-    #[serde(default)]
-    pub knows_moves: bool,
-    /// Whether it knows standby copies, scheduled backups, alerts and floating addresses.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_failover: bool,
     /// Whether it has a standby copy or a lease. A restored state may know of neither.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_standby_duties: bool,
@@ -263,15 +233,6 @@ pub struct NodeDescription {
     /// The [sequence numbers](crate::backups::SEQUENCE) of its old and kept copies, by their names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_sequences: BTreeMap<String, i64>,
-    /// Whether it mounts project files, and keeps tasks with their host paths.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_binds: bool,
-    /// Whether it converts data into volumes, and passes anonymous volumes to a renamed service.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_data_ids: bool,
-    /// Whether, as the leader, it keeps replicas with one copy and records who has used a volume.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_data_rules: bool,
     /// Mount points of its network file systems. A node with many reports only some.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub network_mounts: Vec<String>,
@@ -284,15 +245,6 @@ pub struct NodeDescription {
     /// Round trip to the leader when its session began, milliseconds, rounded down to a coarse step.
     #[serde(default)]
     pub round_trip_ms: u32,
-    /// Whether it takes all ports of TCP and UDP, and reads long lists of them as runs.
-    #[serde(default)]
-    pub takes_all_ports: bool,
-    /// Whether it publishes ports of services at single addresses.
-    #[serde(default)]
-    pub knows_port_addresses: bool,
-    /// Whether it limits and watches the connections of services to the outside.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_egress_policies: bool,
     /// What its host reaches outside the cluster.
     #[serde(default, skip_serializing_if = "HostNetworks::is_empty")]
     pub host_networks: HostNetworks,

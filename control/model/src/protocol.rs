@@ -3,6 +3,8 @@
 //! Nodes state their protocol level in their sessions, and daemons in each API response. Code asks
 //! whether a level has a [`ProtocolFeature`], and never compares levels or versions itself.
 
+pub(crate) mod described;
+
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

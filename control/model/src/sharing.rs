@@ -84,7 +84,7 @@ pub struct NodeAbilities {
     pub takes_tasks: bool,
     /// The devices and privileges that it has and allows to tasks.
     pub grants: Vec<String>,
-    /// Whether it knows placement groups, shared networks and tasks that may finish.
+    /// Whether it knows placement groups and shared networks. Released clients ask for this.
     pub knows_sharing: bool,
 }
 
@@ -99,7 +99,7 @@ impl NodeAbilities {
             takes_tasks: node.status.state == crate::NodeState::Ready
                 && node.availability == crate::Availability::Active,
             grants: description.grants.clone(),
-            knows_sharing: description.knows_sharing,
+            knows_sharing: !description.level.is_too_old(),
         })
     }
 }

@@ -9,7 +9,7 @@ use shoal_containers::{
     Runtime, app_armor_fallback, enforces_selinux, has_journal, load_app_armor,
 };
 use shoal_links::has_ipv6;
-use shoal_model::{NETWORK_DRIVERS, NodeDescription, Plugin, PluginKind};
+use shoal_model::{NETWORK_DRIVERS, NodeDescription, Plugin, PluginKind, ProtocolLevel};
 use shoal_options::LOG_DRIVERS;
 use std::{
     collections::BTreeMap,
@@ -79,6 +79,7 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         nano_cpus: daemon.cpus.saturating_mul(1_000_000_000),
         memory_bytes: daemon.memory_bytes,
         engine_version: daemon.version.clone(),
+        level: ProtocolLevel::CURRENT,
         engine_labels: daemon.settings.read().labels.clone(),
         plugins: daemon.plugins.clone(),
         generic_resources: daemon.generic_resources.clone(),
@@ -87,31 +88,15 @@ pub(crate) fn description(daemon: &DaemonInfo) -> NodeDescription {
         volume_marks: Some(Vec::new()),
         control_addr: None, // depends on the membership
         listen_port: None,
-        knows_bans: true,
-        knows_sharing: true,
-        knows_handover: true,
-        knows_drains: true,
-        knows_checks: true,
-        knows_local_policies: true,
         other_addr: None,
-        knows_call_backs: true,
-        knows_http: true,
-        knows_moves: true,
-        knows_failover: true,
         has_standby_duties: false,
         awaited_volumes: Default::default(),
         lost_anonymous_volumes: Vec::new(),
         copy_sequences: Default::default(),
-        knows_binds: true,
-        knows_data_ids: true,
-        knows_data_rules: true,
         network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),
         grants: Vec::new(),
         round_trip_ms: 0,
-        takes_all_ports: true,
-        knows_port_addresses: true,
-        knows_egress_policies: true,
         host_networks: Default::default(), // the agent reads them
         accepts_aes: false,                // the agent asks the tunnel
     }

@@ -9,14 +9,15 @@ use super::{Constraints, claims, dangers, mounts, usage};
 use crate::{protection::Omission, schedules::label};
 use shoal_labels::{InvalidValue, RUN_OF, VOLUME_COPIES, VolumeCopies};
 use shoal_model::{
-    Node, Service, State, Timestamp, data::DataId, docker::ServiceSpec, replicas_of, stack_in,
+    Node, ProtocolFeature, Service, State, Timestamp, data::DataId, docker::ServiceSpec,
+    replicas_of, stack_in,
 };
 use std::collections::BTreeMap;
 
 /// Whether every possible leader applies the rules about data.
 pub(super) fn is_enforced(state: &State) -> bool {
     let mut descriptions = state.managers().flat_map(|node| &node.description);
-    descriptions.all(|description| description.knows_data_rules)
+    descriptions.all(|description| description.level.has(ProtocolFeature::DataRules))
 }
 
 /// An empty value, as from an unset variable, counts as no label.

@@ -18,7 +18,7 @@ use clap::Parser;
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shoal_agent::{Joined, Session, SessionConfig, SessionState, join};
-use shoal_model::{Availability, NodeDescription, Plugin, PluginKind};
+use shoal_model::{Availability, NodeDescription, Plugin, PluginKind, ProtocolLevel};
 use shoal_tests::Progress;
 use std::{
     collections::BTreeMap,
@@ -195,21 +195,17 @@ fn description(index: usize) -> NodeDescription {
         hostname: format!("sim{index}"),
         os: "linux".to_owned(),
         grants: Vec::new(),
-        knows_moves: true,
-        knows_failover: true,
         has_standby_duties: false,
         awaited_volumes: Default::default(),
         lost_anonymous_volumes: Vec::new(),
         copy_sequences: Default::default(),
-        knows_binds: true,
-        knows_data_ids: true,
-        knows_data_rules: true,
         network_mounts: Vec::new(),
         data_format: shoal_model::DataFormat::NEWEST.into(),
         architecture: std::env::consts::ARCH.to_owned(),
         nano_cpus: CORES * 1_000_000_000,
         memory_bytes: MEMORY,
         engine_version: "simulated".to_owned(),
+        level: ProtocolLevel::CURRENT,
         engine_labels: BTreeMap::new(),
         plugins: plugins.map(|(kind, name)| Plugin { kind, name: name.to_owned() }).to_vec(),
         generic_resources: Vec::new(),
@@ -219,20 +215,9 @@ fn description(index: usize) -> NodeDescription {
         control_addr: None,
         listen_port: None,
         round_trip_ms: 0,
-        takes_all_ports: true,
-        knows_port_addresses: true,
-        knows_egress_policies: true,
         host_networks: Default::default(),
         accepts_aes: true,
-        knows_bans: true,
-        knows_sharing: true,
-        knows_handover: true,
-        knows_drains: false,
-        knows_checks: false,
-        knows_local_policies: false,
         other_addr: None,
-        knows_call_backs: false,
-        knows_http: true,
     }
 }
 

@@ -58,8 +58,7 @@ pub(super) async fn survey(
     })
     .await?;
     let Some(cluster) = cluster else { return Ok(ok(json!(survey))) };
-    let mut nodes = ctx.read(|state| Vec::from_iter(state.nodes.values().cloned()))?;
-    nodes.retain(knows_binds);
+    let nodes = ctx.read(|state| Vec::from_iter(state.nodes.values().cloned()))?;
     if request.wants_engines {
         let mut reports = engines::collect(&cluster, &nodes).await;
         ctx.read(|state| {
@@ -82,10 +81,6 @@ pub(super) async fn survey(
         ask_nodes(&cluster, &nodes, &names, timeout, &mut survey).await;
     }
     Ok(ok(json!(survey)))
-}
-
-fn knows_binds(node: &Node) -> bool {
-    node.description.as_ref().is_none_or(|said| said.knows_binds)
 }
 
 /// The paths that nodes describe, each with whether its content may have to be compared.
@@ -219,7 +214,7 @@ fn of_state(
             hostname: node.hostname().to_owned(),
             is_available: node.status.state == NodeState::Ready
                 && node.availability == Availability::Active,
-            is_outdated: !knows_binds(node),
+            is_outdated: node.description.as_ref().is_some_and(|said| said.level.is_too_old()),
             tasks: state.tasks_of_node(&node.id).filter(|task| task.is_wanted()).count(),
             ..NodeSurvey::default()
         };

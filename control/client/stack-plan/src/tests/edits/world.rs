@@ -331,11 +331,6 @@ fn node(id: &str) -> Node {
         availability: Availability::Active,
         description: Some(NodeDescription {
             hostname: id.to_owned(),
-            knows_binds: true,
-            knows_failover: true,
-            knows_handover: true,
-            knows_data_ids: true,
-            knows_data_rules: true,
             ..NodeDescription::default()
         }),
         status: NodeStatus { state: NodeState::Ready, message: String::new(), addr: String::new() },
