@@ -4,6 +4,8 @@
 //! settings and assignments. At most one assignment message waits to be sent. The task computes the
 //! next difference only when the previous one has been sent, so a slow agent gets all changes since
 //! then as one difference.
+mod handshake;
+
 use crate::{
     ca::authority::AuthorityCache,
     clock, edit,
@@ -25,7 +27,6 @@ use crate::{
         update_limiter::{UpdateLimiter, UpdatePermit},
     },
 };
-use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::{StreamExt, stream::BoxStream};
 use serde::Serialize;
 use shoal_common::boxed;
@@ -37,7 +38,7 @@ use shoal_rpc::{
     AgentMessage, Announcement, AnnouncementAck, Assignment, AttachReply, AttachRequest, BanPart,
     CallBackRequest, CallBackTicket, ChangeBansReply, ChangeBansRequest, ContainerReport,
     ContainerReportAck, FindNetworkReply, FindNetworkRequest, FollowHttpRequest, HealthReport,
-    HealthReportAck, HeartbeatAck, Hello, Holdings, HttpEntries, LeaveReply, LeaveRequest, LogAck,
+    HealthReportAck, HeartbeatAck, Holdings, HttpEntries, LeaveReply, LeaveRequest, LogAck,
     LogBatch, ManagerMessage, ManagersInfo, PathReport, PathReportAck, SessionSettings,
     TaskStatuses, Tls, TrafficAck, TrafficReport, TrustedRoots, Tunnels, WatchBansRequest,
     agent_message::Kind as FromAgent, announcement::News, dispatcher_server::Dispatcher,
@@ -59,9 +60,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument as _;
-
-/// Time from the start of a session to the agent's `Hello`.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The gRPC service. Only the leader answers.
 pub(crate) struct DispatcherService(pub(crate) Arc<Shared>);
@@ -317,40 +315,6 @@ impl SessionTask {
         self.session.follower.is_none()
     }
 
-    /// Waits for the agent's `Hello` and registers the node. A supervisor leaves the node as it is.
-    async fn handshake(&mut self, incoming: &mut Streaming<AgentMessage>) -> Result<(), Status> {
-        let first = tokio::select! {
-            () = self.context.stop.cancelled() => return Err(stopping()),
-            first = tokio::time::timeout(HELLO_TIMEOUT, incoming.message()) => first,
-        };
-        let first = first.map_err(|_| Status::deadline_exceeded("the agent sent no hello"))??;
-        let first = first.and_then(|message| message.kind);
-        let Some(FromAgent::Hello(hello) | FromAgent::Follow(hello)) = &first else {
-            return Err(Status::invalid_argument("the first message of a session must be hello"));
-        };
-        let known = hello.known.iter().map(|s| (s.network.clone(), s.digest));
-        self.subscriber.set_known_sections(known.collect());
-        self.packer = hello.unpacks_rows.then(RowPacker::default);
-        if matches!(first, Some(FromAgent::Follow(_))) {
-            self.session.follower = Some(Arc::default());
-            self.generations = self.generations_after(hello.generation).await?;
-            return Ok(());
-        }
-        self.context.heartbeats.received(&self.node); // also if it is refused for some seconds
-        self.context.registrations.check(&self.node)?;
-        let permit = tokio::select! {
-            () = self.context.stop.cancelled() => return Err(stopping()),
-            permit = self.keep_alive(self.context.registrations.permit()) => permit,
-        };
-        let _permit = permit.map_err(|_| stopping())?;
-        let in_use = hello.addresses.iter().map(|bits| (*bits).into());
-        let SessionContext { store, strays, .. } = &*self.context;
-        store.read(|state| strays.lock().report(state, &self.node, in_use));
-        self.keep_alive(self.register(hello)).await?;
-        self.generations = self.generations_after(hello.generation).await?;
-        Ok(())
-    }
-
     /// Runs work for which the node has to wait. The session reads nothing from the node meanwhile,
     /// so its heartbeats count as received, and the manager sends heartbeats to the node.
     async fn keep_alive<T>(&self, work: impl Future<Output = T>) -> T {
@@ -369,75 +333,6 @@ impl SessionTask {
                 }
             }
         }
-    }
-
-    async fn generations_after(&self, newest: u64) -> Result<Generations, Status> {
-        let store = &self.context.store;
-        let version = || store.read(|state| state.version);
-        if newest <= version() {
-            return Ok(Generations::default());
-        }
-        // Another manager may lead by now, and may have sent that generation. Otherwise this state
-        // was restored from a backup.
-        store.barrier().await.map_err(|e| Status::unavailable(from_store(e).message))?;
-        let version = version();
-        if newest > version {
-            tracing::warn!(
-                self.node,
-                newest,
-                version,
-                "the node has applied a newer state than the managers have: was theirs restored \
-                 from a backup?"
-            );
-        }
-        Ok(Generations::after(newest, version))
-    }
-
-    async fn register(&self, hello: &Hello) -> Result<(), Status> {
-        let description = description(&hello.description)?;
-        let key = STANDARD.decode(&hello.public_key).unwrap_or_default();
-        if key.len() != 32 {
-            return Err(Status::invalid_argument("the public key must be 32 bytes in base64"));
-        }
-        let remote_ip = match self.remote_ip.is_loopback() {
-            true => self.context.advertise.ip(),
-            false => self.remote_ip,
-        };
-        let address: IpAddr = match hello.data_path_addr.as_str() {
-            "" => remote_ip,
-            text => text.parse().map_err(|_| {
-                Status::invalid_argument(format!(
-                    "the data path address {text:?} is not an IP address"
-                ))
-            })?,
-        };
-        let port = u16::try_from(hello.data_path_port)
-            .map_err(|_| Status::invalid_argument("the data path port is out of range"))?;
-        let (port, duplicate) = self.context.store.read(|state| {
-            let default = state.cluster.as_ref().map_or(0, |c| c.data_path_port);
-            let duplicate = state.nodes_with_key(&hello.public_key).find(|id| *id != self.node);
-            (if port == 0 { default } else { port }, duplicate.map(str::to_owned))
-        });
-        if let Some(other) = duplicate {
-            return Err(Status::already_exists(format!(
-                "node {other} has the same WireGuard key: was the data root copied from it? Remove the key on this node and start the daemon again"
-            )));
-        }
-        let tls = hello.tls.as_ref().map(|tls| self.check_tls(tls)).transpose()?;
-        let describe = |node: &mut shoal_model::Node| {
-            node.description = Some(description.clone());
-            node.overlay.public_key = Some(hello.public_key.clone());
-            node.overlay.endpoint = Some(SocketAddr::new(address, port));
-            node.status.state = NodeState::Ready;
-            node.status.message = String::new();
-            node.status.addr = remote_ip.to_string();
-            if tls.is_some() {
-                node.tls.clone_from(&tls);
-            }
-        };
-        let running = hello.running_tasks.iter().map(String::as_str).collect();
-        let registered = edit::registration(&self.context.store, &self.node, describe, running);
-        registered.await.map_err(|e| Status::unavailable(from_store(e).message))
     }
 
     /// Runs until the agent disconnects, the session is closed, or the node is removed.
