@@ -213,11 +213,12 @@ fn platforms(all: &[docker::Platform]) -> Vec<(Option<String>, Option<String>)> 
     all.iter().map(|p| (word(&p.os), word(&p.architecture))).collect()
 }
 
-/// Whether the node takes tasks: ready, active and with an overlay address.
+/// Whether the node takes tasks: ready, active, with an overlay address and a supported version.
 pub(crate) fn takes_tasks(node: &Node) -> bool {
     node.status.state == NodeState::Ready
         && (node.availability == Availability::Active || bugs::active(Bug::IgnoreDrain))
         && node.overlay.address.is_some()
+        && !crate::too_old::is_too_old(node)
 }
 
 /// Drivers for the task's networks, volumes and log.

@@ -59,6 +59,7 @@ mod tables;
 mod task_counts;
 #[cfg(test)]
 mod testing;
+pub mod too_old;
 pub mod traffic;
 mod verdict;
 mod volumes;

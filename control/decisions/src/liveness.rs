@@ -10,7 +10,10 @@
 //! ```
 //! A node that is down is in no load balancer, with the exceptions of [`serves`]. Only the tasks of
 //! a lost node are replaced. A registration makes the node `Ready` from any of these states.
-use crate::spec::nanos;
+use crate::{
+    spec::nanos,
+    too_old::{TOO_OLD, is_too_old},
+};
 use shoal_labels::Failover;
 use shoal_model::{
     Grace, Node, NodeState, Service, State,
@@ -101,8 +104,12 @@ impl Clocks {
         }
         let mut node = Node { grace, ..node.clone() };
         node.status.state = NodeState::Down;
-        let announced = grace.is_some_and(|grace| grace.announced);
-        node.status.message = if announced { DAEMON_ENDED } else { HEARTBEAT_FAILURE }.to_owned();
+        let message = match grace {
+            Some(_) if is_too_old(&node) => TOO_OLD,
+            Some(grace) if grace.announced => DAEMON_ENDED,
+            _ => HEARTBEAT_FAILURE,
+        };
+        message.clone_into(&mut node.status.message);
         Some(node)
     }
 }
@@ -123,7 +130,7 @@ pub fn daemon_ends(node: &mut Node) {
 /// tunnel answers still sends connections, and its daemon may just be starting.
 pub(crate) fn applies_tables(node: &Node) -> bool {
     node.status.state != NodeState::Down
-        || node.grace.is_some_and(|grace| grace.follows || grace.tunnel)
+        || node.grace.is_some_and(|grace| grace.follows || grace.tunnel) && !is_too_old(node)
 }
 
 /// Whether the node's time is over.

@@ -4,9 +4,19 @@
 //! have ended. So a task waits if the node has a backend on one of its networks, and an update waits if
 //! the node may send to the old tasks. Both end with the node's grace. The tunnel of a dead host does
 //! not answer, so nothing waits for that.
-use crate::{liveness::fails_over_fast, network_of, serving::is_backend, volumes::has_data};
+//!
+//! The grace of a node that is too old has no end. No task waits for it, or a service that has crashed
+//! would stay down. Updates do wait, until the node is upgraded, drained or removed.
+use crate::{
+    liveness::fails_over_fast,
+    network_of,
+    serving::is_backend,
+    too_old::{TOO_OLD, is_too_old},
+    volumes::has_data,
+};
 use shoal_model::{
-    Node, Service, State, Task, TaskState, UpdateStatus, attachments, uses_routing_mesh,
+    Availability, Node, Service, State, Task, TaskState, UpdateStatus, attachments,
+    uses_routing_mesh,
 };
 use std::collections::BTreeMap;
 
@@ -30,7 +40,7 @@ impl<'a> StaleNodes<'a> {
             let mut add = |network: &'a str, serves: bool| {
                 stale.calling.insert(network, node);
                 // On `ingress`, a task reaches no other service.
-                if serves && Some(network) != ingress {
+                if serves && Some(network) != ingress && !is_too_old(node) {
                     stale.serving.insert(network, node);
                 }
             };
@@ -70,8 +80,13 @@ impl<'a> StaleNodes<'a> {
         service: &Service,
         old: &Task,
     ) -> Option<String> {
+        let own_node = old.node_id.as_ref().and_then(|id| state.nodes.get(id));
+        // The task would never hear that it has to stop.
+        if let Some(node) = own_node.filter(|node| node.grace.is_some() && is_too_old(node)) {
+            return Some(format!("{WAITING}{}: {TOO_OLD}", node.hostname()));
+        }
         // Even if that node gets its tables, the task would lose its clients and have no successor.
-        if let Some(node) = old.node_id.as_ref().and_then(|id| state.nodes.get(id))
+        if let Some(node) = own_node
             && node.grace.is_some_and(|grace| grace.tunnel)
             && has_data(state, service, old)
         {
@@ -82,12 +97,14 @@ impl<'a> StaleNodes<'a> {
         let present = old.networks.iter().map(|at| &at.network_id);
         let mut networks = present.chain(next.map(|network| &network.id));
         let node = networks.find_map(|id| self.calling.get(id.as_str()))?;
-        Some(format!("{WAITING}{}: it would not learn of the new tasks", node.hostname()))
+        let cause = if is_too_old(node) { TOO_OLD } else { "it would not learn of the new tasks" };
+        Some(format!("{WAITING}{}: {cause}", node.hostname()))
     }
 }
 
 fn is_stale(node: &Node) -> bool {
-    node.grace.is_some_and(|grace| grace.tunnel && !grace.follows)
+    let is_given_up = is_too_old(node) && node.availability == Availability::Drain;
+    node.grace.is_some_and(|grace| grace.tunnel && !grace.follows) && !is_given_up
 }
 
 /// The reason in a task's error or an update's message, if it waits for a daemon.

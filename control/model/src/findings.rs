@@ -50,6 +50,8 @@ pub enum Fault {
     NodeInactive,
     /// A node lacks CPU time or bandwidth, so its overlay packets are late.
     NodeOverloaded,
+    /// A node has missed a release, so the leader refuses its session.
+    NodeTooOld,
     /// Nodes run different versions.
     VersionsDiffer,
     /// A file system with Shoal's data has no room.

@@ -51,6 +51,16 @@ impl ProtocolLevel {
     pub fn is_too_old(self) -> bool {
         self.0 < Self::PREVIOUS.0
     }
+
+    /// The release with this level, such as `0.6.0`.
+    pub fn release(self) -> String {
+        format!("0.{}.0", self.0)
+    }
+
+    /// The releases after this level's, up to the one that these sources are.
+    pub fn later_releases(self) -> Vec<String> {
+        (self.0.saturating_add(1)..=Self::CURRENT.0).map(|number| Self(number).release()).collect()
+    }
 }
 
 impl Default for ProtocolLevel {

@@ -1,6 +1,6 @@
 //! Nodes and managers, as the cluster's state describes them.
 use super::{finding, list, plural};
-use crate::liveness::HOST_SHUT_DOWN;
+use crate::{liveness::HOST_SHUT_DOWN, too_old};
 use shoal_model::{
     Availability, Fault, Finding, Node, NodeState, Role, Severity, State, Task, Timestamp,
 };
@@ -23,7 +23,12 @@ pub(super) fn findings(state: &State, stopped: &BTreeSet<&str>, now: Timestamp) 
     let managers = Managers::of(state);
     let mut found = Vec::new();
     for node in state.nodes.values() {
+        if node.status.message != NODE_LEFT {
+            found.extend(too_old::node_finding(state, node));
+        }
         match node.status.state {
+            // Its daemon is not silent, but refused.
+            NodeState::Down if node.status.message == too_old::TOO_OLD => {}
             NodeState::Down | NodeState::Disconnected => {
                 found.push(with_tasks(down(state, node, &managers), state, node, stopped))
             }
@@ -43,7 +48,11 @@ pub(super) fn of_service(state: &State, service: &str, stopped: &BTreeSet<&str>)
     let nodes = ids.into_iter().filter_map(|id| state.nodes.get(id));
     let nodes = nodes.filter(|node| node.status.state == NodeState::Down);
     let managers = Managers::of(state);
-    nodes.map(|node| with_tasks(down(state, node, &managers), state, node, stopped)).collect()
+    let explain = |node: &Node| {
+        let refused = too_old::node_finding(state, node).filter(|_| node.grace.is_some());
+        refused.unwrap_or_else(|| with_tasks(down(state, node, &managers), state, node, stopped))
+    };
+    nodes.map(explain).collect()
 }
 
 fn is_live(task: &Task) -> bool {

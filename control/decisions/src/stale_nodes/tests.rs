@@ -17,7 +17,7 @@ fn world() -> World {
     });
     world.run();
     world.node("n1");
-    world.set_node("n2", |node| node.availability = shoal_model::Availability::Pause);
+    world.set_node("n2", |node| node.availability = Availability::Pause);
     world.service("web", 1, &["app"], |_| {});
     world.service("other", 1, &["apart"], |_| {});
     world.run();

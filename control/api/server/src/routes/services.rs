@@ -24,7 +24,7 @@ use axum::{
 use serde_json::json;
 use shoal_decisions::{
     changed_addresses, check_port_addresses, dangers, hidden_domains, ports_kept, ports_left_out,
-    ports_unreachable, protection::Omission, slow_start_warning,
+    ports_unreachable, protection::Omission, slow_start_warning, too_old,
 };
 use shoal_images::Reference;
 use shoal_labels::{ALLOW_TO, CANARY_HEADER, CANARY_OF, WATCH};
@@ -378,6 +378,7 @@ async fn update(
         warnings.extend(changed_addresses(&present, &previous));
         warnings.extend(ctx.read(|state| protection::of_rollback(state, &present, previous))?);
     }
+    warnings.extend(ctx.read(|state| too_old::service_warning(state, &id))?);
     let spec = Box::new(spec);
     limits
         .call(&ctx, ControlCall::UpdateService { id, version, spec, rollback, runs_image, auth })

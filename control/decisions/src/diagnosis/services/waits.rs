@@ -1,6 +1,9 @@
 //! Tasks and updates that wait for the daemon of a node.
 use super::Case;
-use crate::stale_nodes::{reason_in, update_waits};
+use crate::{
+    stale_nodes::{reason_in, update_waits},
+    too_old::TOO_OLD,
+};
 use shoal_model::{Fault, Finding};
 
 impl Case<'_> {
@@ -14,6 +17,11 @@ impl Case<'_> {
                 self.service.meta.updated,
             ),
         };
+        if what.ends_with(TOO_OLD) {
+            let remedy = "upgrade that node; if you drain it instead, the update continues, and \
+                          that node keeps calling the old tasks";
+            return Some(self.finding(Fault::NodeTooOld, Some(since), what, remedy));
+        }
         let remedy = "start or unlock that daemon; the wait also ends when the node's tasks are \
                       replaced, two minutes after its last heartbeat";
         Some(self.finding(Fault::NodeDown, Some(since), what, remedy))

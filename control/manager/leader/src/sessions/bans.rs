@@ -5,7 +5,7 @@
 use crate::{clock, error::from_store, leader::Term};
 use shoal_common::boxed;
 use shoal_model::{
-    BanChange, BanOutcome, BanRequest, BanUpdate, ControlError, Role, State, Timestamp,
+    BanAction, BanChange, BanOutcome, BanRequest, BanUpdate, ControlError, Role, State, Timestamp,
 };
 use shoal_rpc::{BanPart, ChangeBansReply};
 use shoal_store::Store;
@@ -100,6 +100,9 @@ fn decide(
     let (change, mut outcome) =
         state.bans.list().decide(request, (node, is_worker), clock::now())?;
     outcome.cluster = true;
+    if matches!(request.action, BanAction::Ban { .. }) {
+        outcome.warnings.extend(shoal_decisions::too_old::ban_warning(state));
+    }
     Ok((change, outcome))
 }
 

@@ -58,7 +58,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 use tracing::Instrument as _;
 
 /// The gRPC service. Only the leader answers.
@@ -306,7 +306,12 @@ impl SessionTask {
             self.context.heartbeats.session_ended(&self.node);
         }
         if let Err(status) = ended {
-            tracing::info!(node = self.node, %status, "session ended");
+            if status.code() == Code::FailedPrecondition {
+                // A node that is too old asks every few seconds, and its first refusal was logged.
+                tracing::debug!(node = self.node, %status, "session refused");
+            } else {
+                tracing::info!(node = self.node, %status, "session ended");
+            }
             let _ = self.session.messages.try_send(Err(status)); // the agent may have disconnected
         }
     }

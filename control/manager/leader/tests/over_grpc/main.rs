@@ -15,4 +15,5 @@ mod recovery;
 mod restored;
 mod rotation;
 mod support;
+mod too_old;
 mod trust;

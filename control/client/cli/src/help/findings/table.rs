@@ -81,6 +81,12 @@ entries! {
             fix: "Find the load with `shoal stats --no-stream`, then limit or move it.",
             guide: "operate/troubleshooting.md#requests-are-slow",
         }
+        NodeTooOld {
+            meaning: "A node is more than one release behind the leader, which refuses its \
+                session. Its containers keep running, but get no changes.",
+            fix: "Install each missed release on that node in turn, as the finding lists them.",
+            guide: "operate/upgrade.md#a-node-that-missed-a-release",
+        }
         VersionsDiffer {
             meaning: "The nodes run different versions or builds of Shoal.",
             fix: "Upgrade the remaining nodes one at a time, managers first. Use no new features \

@@ -1,8 +1,13 @@
 //! The start of a session: the node's `Hello`, and its registration or refusal.
 use super::{SessionContext, SessionTask, description, stopping};
-use crate::{edit, error::from_store, sessions::generations::Generations};
+use crate::{
+    edit,
+    error::{from_store, log_failed_write},
+    sessions::generations::Generations,
+};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use shoal_model::NodeState;
+use shoal_decisions::too_old;
+use shoal_model::{NodeDescription, NodeState, ProtocolLevel, State};
 use shoal_row_packing::RowPacker;
 use shoal_rpc::{AgentMessage, Hello, agent_message::Kind as FromAgent};
 use std::{
@@ -35,10 +40,15 @@ impl SessionTask {
         self.packer = hello.unpacks_rows.then(RowPacker::default);
         if matches!(first, Some(FromAgent::Follow(_))) {
             self.session.follower = Some(Arc::default());
+            self.check_follower()?;
             self.generations = self.generations_after(hello.generation).await?;
             return Ok(());
         }
         self.context.heartbeats.received(&self.node); // also if it is refused for some seconds
+        let description = description(&hello.description)?;
+        if description.level.is_too_old() {
+            return Err(self.refuse(&description).await);
+        }
         self.context.registrations.check(&self.node)?;
         let permit = tokio::select! {
             () = self.context.stop.cancelled() => return Err(stopping()),
@@ -48,7 +58,7 @@ impl SessionTask {
         let in_use = hello.addresses.iter().map(|bits| (*bits).into());
         let SessionContext { store, strays, .. } = &*self.context;
         store.read(|state| strays.lock().report(state, &self.node, in_use));
-        self.keep_alive(self.register(hello)).await?;
+        self.keep_alive(self.register(hello, &description)).await?;
         self.generations = self.generations_after(hello.generation).await?;
         Ok(())
     }
@@ -75,8 +85,41 @@ impl SessionTask {
         Ok(Generations::after(newest, version))
     }
 
-    async fn register(&self, hello: &Hello) -> Result<(), Status> {
-        let description = description(&hello.description)?;
+    /// A supervisor does not describe its node, but it is the same program as the node's last daemon.
+    fn check_follower(&self) -> Result<(), Status> {
+        let stored = |state: &State| Some(state.nodes.get(&self.node)?.description.as_ref()?.level);
+        match self.context.store.read(stored) {
+            Some(level) if level.is_too_old() => Err(too_old_status(level)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Records that the node is too old, and returns what it is told.
+    async fn refuse(&self, description: &NodeDescription) -> Status {
+        let level = description.level;
+        let store = &self.context.store;
+        let is_known = store.read(|state| {
+            let node = state.nodes.get(&self.node);
+            node.is_some_and(|node| {
+                node.status.state == NodeState::Down && too_old::is_too_old(node)
+            })
+        });
+        if !is_known {
+            let hostname = description.hostname.as_str();
+            tracing::warn!(node = self.node, hostname, %level, "refusing a node that is too old");
+        }
+        // The limit on registrations also bounds these writes. The node's next attempt repeats them.
+        if self.context.registrations.check(&self.node).is_ok() {
+            self.context.sessions.close(&self.node);
+            let recorded = edit::node(store, &self.node, |node| too_old::refuse(node, description));
+            if let Err(error) = self.keep_alive(recorded).await {
+                log_failed_write(&error, "cannot record that a node is too old");
+            }
+        }
+        too_old_status(level)
+    }
+
+    async fn register(&self, hello: &Hello, description: &NodeDescription) -> Result<(), Status> {
         let key = STANDARD.decode(&hello.public_key).unwrap_or_default();
         if key.len() != 32 {
             return Err(Status::invalid_argument("the public key must be 32 bytes in base64"));
@@ -121,4 +164,9 @@ impl SessionTask {
         let registered = edit::registration(&self.context.store, &self.node, describe, running);
         registered.await.map_err(|e| Status::unavailable(from_store(e).message))
     }
+}
+
+/// Released agents retry after this code, with their usual back-off, and keep their containers.
+fn too_old_status(level: ProtocolLevel) -> Status {
+    Status::failed_precondition(too_old::refusal(level))
 }

@@ -1,0 +1,108 @@
+//! Nodes that have missed a release, and so get no session.
+//!
+//! Such a node is down, but its containers run with the last table that it got. It keeps its
+//! [`Grace`] for as long as its daemon asks for a session, so its tasks are not replaced. If its host
+//! fails too, it is lost like any other node.
+use crate::diagnosis::{finding, list, nodes::selector};
+use shoal_model::{
+    Fault, Finding, Grace, Node, NodeDescription, NodeState, ProtocolLevel, Role, Severity, State,
+    Task,
+};
+
+/// Status message of a node whose session is refused.
+pub(crate) const TOO_OLD: &str = "its version is too old for this cluster";
+
+/// The level of a node that is too old, as it last described itself.
+fn old_level(node: &Node) -> Option<ProtocolLevel> {
+    let level = node.description.as_ref()?.level;
+    level.is_too_old().then_some(level)
+}
+
+/// Whether the node cannot have a session until it is upgraded.
+pub fn is_too_old(node: &Node) -> bool {
+    old_level(node).is_some()
+}
+
+/// Records that the node's daemon runs, and was refused. A lost node stays lost, because its tasks
+/// have been replaced.
+pub fn refuse(node: &mut Node, description: &NodeDescription) {
+    let has_had_session = node.overlay.public_key.is_some();
+    let is_lost = node.status.state == NodeState::Down && node.grace.is_none();
+    if has_had_session && !is_lost {
+        let tunnel = node.grace.is_none_or(|grace| grace.tunnel);
+        node.grace = Some(Grace { announced: true, tunnel, follows: false });
+    }
+    node.description = Some(description.clone());
+    node.status.state = NodeState::Down;
+    TOO_OLD.clone_into(&mut node.status.message);
+}
+
+/// What the node itself is told. It shows this text in its log and its status.
+pub fn refusal(level: ProtocolLevel) -> String {
+    format!(
+        "this node is too old for the cluster's leader; its containers keep running, but get no \
+         changes: {}",
+        steps(level)
+    )
+}
+
+fn steps(level: ProtocolLevel) -> String {
+    format!("install {}", level.later_releases().join(", then "))
+}
+
+/// The finding about a node that is too old.
+pub(crate) fn node_finding(state: &State, node: &Node) -> Option<Finding> {
+    let level = old_level(node)?;
+    let host = node.hostname();
+    let name = selector(state, node);
+    let effect = if node.grace.is_some() {
+        "its containers keep running but get no changes, not even to policies and bans, and \
+         updates of services that it may call wait"
+    } else {
+        "it cannot run tasks"
+    };
+    let what = format!(
+        "the node runs {}, and this cluster needs at least {}; {effect}",
+        level.release(),
+        ProtocolLevel::PREVIOUS.release()
+    );
+    let demote = match node.role {
+        Role::Manager => format!("shoal node demote {name} && "),
+        Role::Worker => String::new(),
+    };
+    let remedy = format!(
+        "on {host}, {}; or stop its containers and remove it: `{demote}shoal node rm --force {name}`",
+        steps(level)
+    );
+    let found =
+        finding(Severity::Warning, Fault::NodeTooOld, &format!("node {host}"), what, remedy);
+    Some(Finding { since: node.down_since, ..found })
+}
+
+/// The warning for a change to a service that has tasks on nodes that are too old.
+pub fn service_warning(state: &State, service: &str) -> Option<String> {
+    let is_live = |task: &&Task| task.is_wanted() && !task.status.state.is_terminal();
+    let tasks = state.tasks_of_service(service).filter(is_live);
+    let nodes = tasks.filter_map(|task| state.nodes.get(task.node_id.as_ref()?));
+    let hosts = names(nodes)?;
+    Some(format!(
+        "the tasks on {hosts} do not get this change until you upgrade there: see `shoal status`"
+    ))
+}
+
+/// The warning for a new ban.
+pub fn ban_warning(state: &State) -> Option<String> {
+    let hosts = names(state.nodes.values().filter(|node| node.is_alive()))?;
+    Some(format!("this ban has no effect on {hosts} until you upgrade there: see `shoal status`"))
+}
+
+/// The host names of those of the nodes that are too old, if there are any.
+fn names<'a>(nodes: impl Iterator<Item = &'a Node>) -> Option<String> {
+    let mut names = Vec::from_iter(nodes.filter(|node| is_too_old(node)).map(Node::hostname));
+    names.sort_unstable();
+    names.dedup();
+    (!names.is_empty()).then(|| list(&names))
+}
+
+#[cfg(test)]
+mod tests;
