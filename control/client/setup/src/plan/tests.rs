@@ -4,7 +4,7 @@ use super::{
     firewall::Firewall,
     network::Network,
     package::{Package, Source, choose},
-    upgrade::{Health, Service, check_quorum, is_needed, outdated, position},
+    upgrade::{Health, Service, check_quorum, check_step, is_needed, outdated, position},
     version::Version,
 };
 use crate::Problem;
@@ -129,6 +129,28 @@ fn a_node_is_upgraded_until_its_daemon_runs_the_package_and_never_downgraded() {
     assert_eq!(needs("binary=0.4.0+aa", "0.5.0"), Ok(true));
     assert_eq!(needs("binary=0.5.0+bb", "0.5.0"), Ok(true));
     assert!(matches!(needs("binary=0.4.0+aa", "0.3.0"), Err(Problem::Downgrade { .. })));
+}
+
+#[test]
+fn an_upgrade_skips_no_release_on_its_host_or_on_another_node() {
+    let nodes = [node("a", Role::Manager, true)];
+    let step =
+        |facts: &str, target: &str| check_step(&Facts::parse(facts), &nodes, &version(target));
+    assert_eq!(step("binary=0.4.0+aa", "0.5.0"), Ok(()));
+    assert_eq!(step("binary=0.3.0+aa", "0.4.0"), Ok(()));
+    assert!(matches!(step("binary=0.3.0+aa", "0.5.0"), Err(Problem::Incompatible { .. })));
+    assert!(matches!(step("binary=0.5.0+aa", "0.6.0"), Err(Problem::Incompatible { .. })));
+}
+
+#[test]
+fn a_worker_that_is_too_old_does_not_hold_up_its_own_upgrade_unless_it_is_silent() {
+    let with = |faults: &[Fault]| {
+        let finding = |&fault| Finding { fault, object: "node a".to_owned(), ..Finding::default() };
+        let findings = faults.iter().map(finding).collect();
+        Health { nodes: vec![node("a", Role::Worker, false)], findings, ..Health::default() }
+    };
+    assert_eq!(with(&[Fault::NodeTooOld]).regression(&Health::default()), None);
+    assert!(with(&[Fault::NodeTooOld, Fault::NodeDown]).regression(&Health::default()).is_some());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The rules of a rolling upgrade.
 use super::{
-    cluster::{Node, Role},
+    cluster::{Node, Role, versions},
     facts::Facts,
     text,
     version::Version,
@@ -19,6 +19,14 @@ pub(crate) fn is_needed(host: &Facts, node: &Node, target: &Version) -> Result<b
         return Err(Problem::Downgrade { installed, package: target.to_string() });
     }
     Ok(host.is_unfinished || !installed.is_same_build(target) || node.version != host.binary)
+}
+
+/// Checks that `target` skips no release, on this host or on any node. The cluster may not know what
+/// the host has, for example after a downgrade whose daemon has never had a session.
+pub(crate) fn check_step(host: &Facts, nodes: &[Node], target: &Version) -> Result<(), Problem> {
+    let mut in_use = versions(nodes);
+    in_use.extend(host.binary.clone());
+    target.check_compatible(&in_use)
 }
 
 /// Followers go before the leader, so that the cluster needs only one election. Workers go last.
@@ -87,7 +95,8 @@ pub(crate) struct Health {
 impl Health {
     /// Describes the first problem that `tolerated` does not have.
     pub(crate) fn regression(&self, tolerated: &Health) -> Option<String> {
-        for node in self.nodes.iter().filter(|node| !node.is_up) {
+        // A worker that is too old cannot become ready before its own upgrade.
+        for node in self.nodes.iter().filter(|node| !node.is_up && !self.is_refused(node)) {
             if !tolerated.nodes.iter().any(|old| old.id == node.id && !old.is_up) {
                 return Some(format!("node {} is not ready", node.name));
             }
@@ -106,5 +115,11 @@ impl Health {
             faults.contains(&new.fault) && !tolerated.findings.iter().any(is_same)
         });
         new.map(|finding| format!("{}: {}", finding.object, finding.what))
+    }
+
+    fn is_refused(&self, node: &Node) -> bool {
+        let object = format!("node {}", node.name);
+        let has = |fault| self.findings.iter().any(|f| f.fault == fault && f.object == object);
+        node.role == Role::Worker && has(Fault::NodeTooOld) && !has(Fault::NodeDown)
     }
 }

@@ -5,10 +5,10 @@ use super::{
 use crate::{
     Api, Problem, Role, SetupError,
     plan::{
-        cluster::{Membership, Node, versions},
+        cluster::{Membership, Node},
         package::{Package, choose},
         text,
-        upgrade::{Health, Service, check_quorum, is_needed, outdated, position},
+        upgrade::{Health, Service, check_quorum, check_step, is_needed, outdated, position},
         version::Version,
     },
     remote::Remote,
@@ -101,7 +101,6 @@ fn plan<'a>(
     nodes: &'a [Node],
     packages: &'a [Package],
 ) -> Result<Vec<Step<'a>>, SetupError> {
-    let in_use = versions(nodes);
     let check = |host: &'a Host| -> Result<Option<Step<'a>>, Problem> {
         let node = host.membership.find(nodes)?;
         let package = choose(packages, &host.facts, None)?;
@@ -110,7 +109,7 @@ fn plan<'a>(
             options.say(host.url(), &message);
             return Ok(None);
         }
-        package.version.check_compatible(&in_use)?;
+        check_step(&host.facts, nodes, &package.version)?;
         match host.facts.obstacles(package).pop() {
             Some(problem) => Err(problem),
             None => Ok(Some(Step { host, node, package })),
