@@ -76,6 +76,8 @@ pub enum Fault {
     PortClosed,
     /// Connections to published ports, or from containers, do not meet the host's firewall.
     FirewallBypassed,
+    /// A host's table of tracked connections is full.
+    ConntrackFull,
     /// A host reaches subnets by policies of IPsec, which its containers cannot use.
     BehindIpsec,
     /// A node's XDP program runs in generic mode, or not at all.

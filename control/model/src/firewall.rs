@@ -22,6 +22,9 @@ pub struct FirewallHealth {
     /// Why it cannot be asked about containers' outgoing connections, although it is to be.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub egress_error: Option<String>,
+    /// The limit of the host's table of tracked connections, while that table is full.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub full_conntrack: Option<u64>,
 }
 
 /// Why connections to published ports do not meet the host's firewall.

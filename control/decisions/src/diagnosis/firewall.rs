@@ -59,5 +59,18 @@ pub(super) fn findings(node: &str, health: &FirewallHealth) -> Vec<Finding> {
                       \"host-firewall-egress\": false in its daemon.json";
         finding(Severity::Critical, Fault::DataPlaneFailed, &object, what, remedy)
     });
-    closed.chain(bypassed).chain(behind_ipsec).chain(kill_switch).chain(cut_off).collect()
+    let full = health.full_conntrack.map(|limit| {
+        let what = format!(
+            "the host's conntrack table is full with {limit} connections, so its kernel drops new \
+             ones, also to published ports"
+        );
+        let remedy = format!(
+            "raise the limit on {node}: `sysctl net.netfilter.nf_conntrack_max={}`, and keep that \
+             setting in /etc/sysctl.d",
+            limit.saturating_mul(2)
+        );
+        finding(Severity::Warning, Fault::ConntrackFull, &object, what, remedy)
+    });
+    let found = closed.chain(bypassed).chain(behind_ipsec).chain(kill_switch);
+    found.chain(cut_off).chain(full).collect()
 }

@@ -515,6 +515,14 @@ const CASES: &[Case] = &[
         "generic mode on ens5",
     ),
     (
+        "a host whose conntrack table is full",
+        |s| s.report("c", |h| h.firewall.full_conntrack = Some(65_536)),
+        Severity::Warning,
+        Fault::ConntrackFull,
+        "node host-c",
+        "nf_conntrack_max=131072",
+    ),
+    (
         "a host with a policy of IPsec",
         |s| s.report("c", |h| h.firewall.behind_ipsec = vec!["10.9.0.0/16".parse().unwrap()]),
         Severity::Notice,

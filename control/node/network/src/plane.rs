@@ -7,6 +7,7 @@ mod arriving;
 mod calls;
 mod checks;
 mod children;
+mod conntrack;
 mod control_veth;
 mod core;
 mod drains;

@@ -44,6 +44,7 @@ impl Plane {
             behind_ipsec,
             kill_switch_bypassed,
             egress_error,
+            full_conntrack: super::conntrack::limit_if_full(),
             ..self.health_of_ports()
         }
     }

@@ -186,6 +186,13 @@ entries! {
                 daemon. The finding says if XDP or a missing kernel module is the cause instead.",
             guide: "network/host-networking.md#firewalls",
         }
+        ConntrackFull {
+            meaning: "The host's firewall tracks as many connections as its limit allows, so the \
+                kernel drops new ones to and from the host.",
+            fix: "Raise `net.netfilter.nf_conntrack_max` on that host, or find the source of the \
+                connections with `conntrack -L`.",
+            guide: "network/host-networking.md#firewalls",
+        }
         BehindIpsec {
             meaning: "The host reaches some subnets through policy-based IPsec. Containers are cut \
                 off from them, because their packets would leave unencrypted.",
