@@ -1,5 +1,6 @@
 //! Adds what the nodes' disks and the repository show to a list.
 use super::listing::{of_series, sort};
+use crate::volumes::one_copy;
 use shoal_model::{
     State, Timestamp,
     backups::Snapshot,
@@ -55,8 +56,8 @@ fn is_outdated(state: &State, pairs: &[Pair], old: &ListedCopy, current: &Listed
     }
     // A choice or a takeover sets the generation to its time, and a move only adds one.
     let chosen = from_millis(current.generation);
-    let moved = state.nodes.get(&old.node_id).and_then(|node| node.mark_of(&old.name).copied);
-    if moved.is_some_and(|moved| from_millis(moved) > chosen) {
+    let mark = state.nodes.get(&old.node_id).map(|node| node.mark_of(&old.name));
+    if mark.and_then(|mark| mark.copied).is_some_and(|moved| from_millis(moved) > chosen) {
         return true;
     }
     let was_copied = |pair: &Pair| match pair.takeover.as_ref().map(|takeover| &takeover.step) {
@@ -66,7 +67,10 @@ fn is_outdated(state: &State, pairs: &[Pair], old: &ListedCopy, current: &Listed
     let mut own =
         pairs.iter().filter(|it| it.writer == old.node_id && it.volumes.contains(&old.name));
     let was_older_when_chosen = old.time < current.time && current.time < Some(chosen);
-    old.time.is_some() && (was_older_when_chosen || own.any(was_copied))
+    // Replicas write different files to their copies, so there a later time proves nothing.
+    let was_only_copy =
+        mark.is_some_and(|mark| mark.superseded) && !one_copy::is_shared(state, &old.name);
+    old.time.is_some() && (was_only_copy && was_older_when_chosen || own.any(was_copied))
 }
 
 /// Whether only this node has a current copy. A restore there has to be followed by a choice of that

@@ -120,6 +120,28 @@ fn an_old_copy_counts_as_newer_unless_the_current_one_is_known_to_be_later() {
 }
 
 #[test]
+fn a_prune_leaves_a_replica_s_own_copy_although_the_chosen_one_has_later_files() {
+    let is_kept = |was_current: bool, replicas: i64| {
+        let mut world = World::with_database("shoal.volume.copies=one");
+        world.give_volume("n2");
+        let chosen = choose_copy(&world.state, "rows", world.state.nodes.get("n2"), world.now);
+        world.apply(chosen.unwrap().0);
+        world.scale("db", replicas);
+        let marks = vec![CopyMark { superseded: was_current, ..CopyMark::default() }];
+        world.set_node("n1", |node| node.description.as_mut().unwrap().volume_marks = Some(marks));
+        let mut all = list(&world.state, &Reports::new(), None);
+        add_measurements(&world.state, &mut all, |copy| {
+            let age = if copy.kind == CopyKind::Old { 20 * SECOND } else { 10 * SECOND };
+            Some(Measured { size: 1, written: Some(Timestamp(world.now.0 - age)) })
+        });
+        all.copies[1].newer
+    };
+    assert!(is_kept(false, 3) && is_kept(false, 1), "it was never the current copy");
+    assert!(is_kept(true, 3), "a replica may have written to it since");
+    assert!(!is_kept(true, 1), "the only task has left it");
+}
+
+#[test]
 fn a_wrong_date_never_chooses_the_copy_to_recover_from() {
     let (mut world, _, reports) = paired("shoal.standby=1m");
     world.lose("n1");
@@ -155,6 +177,8 @@ fn a_prune_leaves_a_copy_that_was_passed_over_while_the_clock_was_ahead() {
     world.give_volume("n2");
     let ahead = Timestamp(world.now.0 + 86_400 * SECOND);
     world.apply(choose_copy(&world.state, "rows", world.state.nodes.get("n2"), ahead).unwrap().0);
+    let mark = CopyMark { superseded: true, ..CopyMark::default() };
+    world.set_node("n1", |node| node.description.as_mut().unwrap().volume_marks = Some(vec![mark]));
     let mut all = list(&world.state, &Reports::new(), None);
     add_measurements(&world.state, &mut all, |copy| {
         let age = if copy.kind == CopyKind::Old { 60 * SECOND } else { 0 };

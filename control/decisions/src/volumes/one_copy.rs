@@ -122,6 +122,16 @@ pub(crate) fn separate_copies<'a>(
     holders
 }
 
+/// Whether replicas share the volume, or are to. They may have had a copy each before.
+pub(crate) fn is_shared(state: &State, volume: &str) -> bool {
+    let volume = DataId::parse(volume);
+    state.services.values().any(|service| {
+        !service.is_single()
+            && asks_for_one(&service.spec)
+            && mounts::common_volumes(service).contains(&volume)
+    })
+}
+
 /// The services whose replicas have separate copies of the volume, although they should share one.
 pub(super) fn unmerged<'a>(state: &'a State, volume: &DataId) -> Vec<&'a Service> {
     let services = state.services.values();
