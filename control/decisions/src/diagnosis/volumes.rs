@@ -90,9 +90,11 @@ pub(super) fn unmerged(state: &State, service: &Service) -> Option<Finding> {
     let choice = format!("run `shoal volume use {volume} {keeper}`, which deletes nothing");
     let remedy = match first.and_then(|(task, _)| copy_command(service, task, &volume)) {
         Some(copy) => format!(
-            "{choice}; then add each other node's files: `shoal volume backup --node NODE {volume} | {copy}`"
+            "{choice}; wait until all replicas run there, then add each other node's files: `shoal volume backup --node NODE {volume} | {copy}`"
         ),
-        None => format!("{choice}; then add the other nodes' files to that copy"),
+        None => format!(
+            "{choice}; wait until all replicas run there, then add the other nodes' files to that copy"
+        ),
     };
     let object = format!("service {}", service.name());
     Some(finding(Severity::Warning, Fault::VolumeSplit, &object, what, remedy))
