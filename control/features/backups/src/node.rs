@@ -52,7 +52,7 @@ pub(crate) async fn open(
     params: Params,
     body: Body,
 ) -> Answer {
-    let known = params.number("sequence")?;
+    let known = params.number("sequence")?.ok_or_else(|| ApiError::bad("sequence is missing"))?;
     let places = places(body).await?;
     let is_resumable = params.flag("resumable");
     let lifetime = if is_resumable { Lifetime::Resumable } else { Lifetime::WhileUsed };

@@ -376,7 +376,7 @@ impl Agent {
     /// Those of this node's volumes and images that no service needs.
     ///
     /// # Errors
-    /// If no leader responds, or it has an earlier version.
+    /// If no leader responds.
     #[boxed]
     pub async fn find_unneeded(&self, held: Holdings) -> Result<Holdings> {
         crate::unneeded::find(&self.config, held).await

@@ -71,7 +71,7 @@ impl AssignmentAssembler {
                 self.resync_requested = false;
                 // An older generation is from a manager that still acts as the leader although it
                 // was deposed. Managers that were restored from a backup continue from this node's
-                // generation, unless they run an earlier release.
+                // generation.
                 Ok((generation >= known)
                     .then(|| AssignmentUpdate::Assignment(self.rows.assignment())))
             }

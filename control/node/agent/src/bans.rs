@@ -7,9 +7,9 @@ use shoal_model::{
 };
 use shoal_network::Bans;
 use shoal_rpc::{ChangeBansRequest, WatchBansRequest, dispatcher_client::DispatcherClient};
-use std::{future::pending, mem, sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status, transport::Channel};
+use tonic::transport::Channel;
 
 /// How long the managers may take for a change: an election, and a slow disk.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,12 +24,8 @@ pub(crate) async fn follow(bans: Arc<Bans>, channel: Channel) {
     let mut backoff = Backoff::new(FIRST_RETRY, MAX_RETRY);
     loop {
         let began = Instant::now();
-        match receive(&bans, channel.clone()).await {
-            Err(error) if error.downcast_ref().is_some_and(is_of_earlier_version) => {
-                pending().await
-            }
-            Err(error) => tracing::debug!("the leader sends no bans: {error:#}"),
-            Ok(()) => {}
+        if let Err(error) = receive(&bans, channel.clone()).await {
+            tracing::debug!("the leader sends no bans: {error:#}");
         }
         if began.elapsed() > MAX_RETRY {
             backoff.reset();
@@ -68,16 +64,7 @@ pub(crate) async fn change(
         let request = ChangeBansRequest { request: serde_json::to_vec(request)? };
         let reply = call_leader(config, CHANGE_TIMEOUT, |mut leader| {
             let request = request.clone();
-            async move {
-                leader.change_bans(request).await.map_err(|status| {
-                    let earlier = "the leader has an earlier version, which does not support bans";
-                    if is_of_earlier_version(&status) {
-                        Status::unimplemented(earlier)
-                    } else {
-                        status
-                    }
-                })
-            }
+            async move { leader.change_bans(request).await }
         });
         let reply = reply.await?;
         let outcome: Result<BanOutcome, ControlError> = serde_json::from_slice(&reply.outcome)?;
@@ -93,9 +80,4 @@ pub(crate) async fn change(
             .push("the managers have the change, but this node has not received it yet".to_owned());
     }
     Ok(outcome)
-}
-
-/// Whether a manager has refused a call that all nodes may make, since it does not know it.
-pub(crate) fn is_of_earlier_version(status: &Status) -> bool {
-    matches!(status.code(), Code::PermissionDenied | Code::Unimplemented)
 }

@@ -27,7 +27,6 @@ use shoal_rpc::{HealthReport, dispatcher_client::DispatcherClient};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    future::pending,
     mem::discriminant,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -43,7 +42,7 @@ use tokio::{
     task::block_in_place,
     time::{Instant, sleep, sleep_until},
 };
-use tonic::{Code, transport::Channel};
+use tonic::transport::Channel;
 
 /// Time between two readings. A problem of a path or of the data plane is reported if two readings
 /// in a row have it.
@@ -353,12 +352,6 @@ impl HealthMonitor {
             let json = serde_json::to_vec(&*health.borrow_and_update()).unwrap_or_default();
             match client.report_health(HealthReport { health: json }).await {
                 Ok(answer) => self.compare_clock(answer.into_inner().time),
-                // The manager is of an earlier version.
-                Err(status)
-                    if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) =>
-                {
-                    return pending().await;
-                }
                 Err(status) => {
                     tracing::debug!(%status, "the manager does not take the report");
                     // Until the next report, the leader would name what the last one had.

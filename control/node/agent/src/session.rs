@@ -46,7 +46,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status};
+use tonic::Status;
 use tracing::Instrument as _;
 
 /// Timeout for a manager to accept the session, and again for its first message.
@@ -59,8 +59,6 @@ const INITIAL_TIMING: SessionTiming = SessionTiming {
 const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// A leader of an earlier version refuses supervisors, and logs each attempt.
-const EARLIER_LEADER_PAUSE: Duration = Duration::from_secs(5);
 /// Round trips that a response takes on a full line, which drops packets.
 const SLOW_ROUND_TRIPS: u32 = 4;
 /// Messages waiting to be sent.
@@ -137,9 +135,6 @@ impl<B: SessionHandler> Session<B> {
                     attempt = Attempt::Busy;
                 }
                 let refusal = error.downcast_ref::<Status>();
-                if B::ONLY_FOLLOWS && refusal.is_some_and(|s| s.code() == Code::InvalidArgument) {
-                    sleep(EARLIER_LEADER_PAUSE).await;
-                }
                 let refusal = refusal.filter(|s| !s.details().is_empty());
                 let managers_info = refusal.and_then(|s| ManagersInfo::decode(s.details()).ok());
                 if let Some(managers_info) = managers_info {

@@ -2,7 +2,7 @@
 //! it runs within the session's tokio task. What happens without a session is not reported.
 mod calls;
 
-use crate::{bans::is_of_earlier_version, container::task_of, runner::RunnerContext};
+use crate::{container::task_of, runner::RunnerContext};
 use prost::Message as _;
 use shoal_common::{Backoff, tick};
 use shoal_model::NodeAssignment;
@@ -11,7 +11,6 @@ use shoal_routes::{ServiceTraffic, Traffic};
 use shoal_rpc::{MAX_TRAFFIC_REPORT, TrafficReport, dispatcher_client::DispatcherClient};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    future::pending,
     sync::Arc,
     time::Duration,
 };
@@ -56,10 +55,8 @@ pub(crate) async fn report(
             _ = calls::report(&context, assignments.clone(), &reports) => Ok(()),
             _ = measure_cpu(&context, &mut assignments, &reports) => Ok(()),
         };
-        match ended {
-            Err(status) if is_of_earlier_version(&status) => pending().await,
-            Err(status) => tracing::debug!(%status, "the leader takes no reports of traffic"),
-            Ok(()) => {}
+        if let Err(status) = ended {
+            tracing::debug!(%status, "the leader takes no reports of traffic");
         }
         if began.elapsed() > MAX_RETRY {
             backoff.reset();

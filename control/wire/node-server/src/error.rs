@@ -19,13 +19,6 @@ pub enum ConnectError {
     Malformed(#[from] serde_json::Error),
 }
 
-impl ConnectError {
-    /// Whether the node has an earlier version, which lacks the called method.
-    pub fn is_unknown_method(&self) -> bool {
-        matches!(self, ConnectError::Refused(status) if is_unknown_method(status))
-    }
-}
-
 fn refusal(status: &Status) -> &str {
     if is_unknown_method(status) {
         return "it has an earlier version, which does not serve this request";

@@ -7,12 +7,11 @@ use crate::{
 use futures_util::future::join_all;
 use shoal_common::boxed;
 use shoal_decisions::{
-    HealthReports, LeaderClock, ManagerContact, cluster_status, cluster_status_at, explain_service,
-    versions_in_use,
+    HealthReports, LeaderClock, ManagerContact, cluster_status_at, explain_service,
 };
 use shoal_model::{
-    ClusterStatus, ControlError, ErrorKind, Fault, Finding, Node, ObjectKind, ServiceExplanation,
-    Severity, State, Timestamp,
+    ClusterStatus, ControlError, Fault, Finding, Node, ObjectKind, ServiceExplanation, Severity,
+    State, Timestamp,
 };
 use shoal_routes::CertificateStatus;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -136,33 +135,13 @@ impl Control {
     /// takes some seconds. Fails without a leader.
     #[boxed]
     pub async fn status(&self, probe: bool) -> Result<ClusterStatus, ControlError> {
-        match self.0.call_leader(ManagerCall::Status { probe }.into()).await {
-            // The leader is of an earlier version, to which the nodes report nothing.
-            Err(refusal) if refusal.kind != ErrorKind::Unavailable => {
-                let no_reports = HealthReports::new();
-                let status = |state: &State| cluster_status(state, &no_reports, clock::now());
-                Ok(self.0.store().read(status))
-            }
-            // The leader is of an earlier version, which does not list the versions.
-            Ok(status @ ClusterStatus { .. }) if status.versions.is_empty() => {
-                Ok(ClusterStatus { versions: self.0.store().read(versions_in_use), ..status })
-            }
-            answer => answer,
-        }
+        self.0.call_leader(ManagerCall::Status { probe }.into()).await
     }
 
     /// Explains what a service waits for.
     #[boxed]
     pub async fn explain_service(&self, id: &str) -> Result<ServiceExplanation, ControlError> {
-        match self.0.call_leader(ManagerCall::ExplainService { id: id.to_owned() }.into()).await {
-            // The leader is of an earlier version.
-            Err(refusal) if refusal.kind == ErrorKind::Unknown => {
-                let no_reports = HealthReports::new();
-                let explain = |state: &State| explain_service(state, &no_reports, id, clock::now());
-                self.0.store().read(explain).ok_or_else(|| not_found(ObjectKind::Service, id))
-            }
-            answer => answer,
-        }
+        self.0.call_leader(ManagerCall::ExplainService { id: id.to_owned() }.into()).await
     }
 
     /// Since when this manager knows no leader. `None`: there is one.

@@ -28,8 +28,6 @@ const MAX_FACTOR: usize = 8;
 /// The longest pause also grows, by this much. A node polls its peers until it has a relay again, so
 /// a longer pause would only prolong an overload.
 const MAX_RETRY_PER_NODE: Duration = Duration::from_millis(100);
-/// A manager of an earlier version refuses every attempt until it is upgraded.
-const EARLIER_MANAGER_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct RelayClient {
     pub(super) relay: RelayId,
@@ -65,9 +63,6 @@ impl RelayClient {
                 }
                 Err(error) => {
                     tracing::debug!(manager, %error, "a manager does not relay readiness results");
-                    if error.is_unknown_method() {
-                        sleep(EARLIER_MANAGER_PAUSE).await;
-                    }
                 }
             }
             let pause = retry_pause(pause.advance(), needed.borrow().peers.len());

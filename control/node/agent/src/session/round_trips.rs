@@ -25,7 +25,7 @@ impl RoundTrips {
         }
     }
 
-    /// Returns the round trip, unless the manager has an earlier version or was not asked.
+    /// Returns the round trip, unless the manager was not asked.
     pub(super) fn handle_ack(&self, ack: HeartbeatAck) -> Option<Duration> {
         if ack.sent_ms == 0 {
             return None;

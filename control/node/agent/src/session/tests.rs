@@ -74,8 +74,11 @@ impl Service<http::Request<Body>> for Candidate {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         self.0.lock().push(request.extensions().get::<Peer>().unwrap().addr);
         let info = ManagersInfo { role: "manager".to_owned(), ..ManagersInfo::default() };
-        let refusal =
-            Status::with_details(Code::Unavailable, "no leader", info.encode_to_vec().into());
+        let refusal = Status::with_details(
+            tonic::Code::Unavailable,
+            "no leader",
+            info.encode_to_vec().into(),
+        );
         ready(Ok(refusal.into_http()))
     }
 }

@@ -152,14 +152,14 @@ fn fails_alone(place: &Place, error: &BackupError) -> bool {
 }
 
 /// Copies the parts to the volumes' disk, in their order. The set gets a sequence number above
-/// `known`, unless the leader has 0.5.0 and gives none. Blocks.
+/// `known`. Blocks.
 ///
 /// # Errors
 /// If a volume cannot be copied, or the copies are not of one moment.
 pub fn capture(
     runtime: &Runtime,
     places: &[Place],
-    known: Option<i64>,
+    known: i64,
 ) -> Result<Vec<Capture>, BackupError> {
     let mut drafts = Vec::new();
     for place in places {
@@ -173,9 +173,9 @@ pub fn capture(
         Original::Volume(name) => Some(name.clone()),
         Original::HostPath(_) => None,
     }));
-    let sequence = known.map(|known| runtime.volumes().next_sequence(&names, known)).transpose()?;
+    let sequence = runtime.volumes().next_sequence(&names, known)?;
     let captures = drafts.into_iter().map(|draft| match draft {
-        Ok(draft) => draft.into_capture(runtime, sequence),
+        Ok(draft) => draft.into_capture(runtime, Some(sequence)),
         Err(error) => {
             tracing::debug!(%error, "leaving a part out of a backup");
             let report = Captured { error: Some(error.to_string()), ..Captured::default() };
