@@ -208,6 +208,7 @@ impl<B: SessionHandler> Session<B> {
             known,
             generation: self.handler.generation(),
             reports_paths: true,
+            // A 0.6.0 leader packs rows only if it is asked to.
             unpacks_rows: true,
             running_tasks: self.handler.running_tasks(),
         };

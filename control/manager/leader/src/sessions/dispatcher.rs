@@ -90,7 +90,7 @@ impl Dispatcher for DispatcherService {
             session,
             assignments,
             unsent: VecDeque::new(),
-            packer: None,
+            packer: RowPacker::default(),
             generations: Generations::default(),
             sent_settings: None,
             silent_peers: SilentPeers::default(),
@@ -281,8 +281,7 @@ struct SessionTask {
     /// Messages of the present difference that are still to be sent. Their number is bounded by the
     /// size of the node's whole assignment.
     unsent: VecDeque<Assignment>,
-    /// `None` for a node of an earlier version.
-    packer: Option<RowPacker>,
+    packer: RowPacker,
     generations: Generations,
     /// The settings and the role that were last sent to the node.
     sent_settings: Option<(Arc<CommonSettings>, &'static str)>,
@@ -597,11 +596,7 @@ impl SessionTask {
     /// Sends the next message of the difference.
     fn send_next_part(&mut self) {
         // Rows are packed only now, since the node must get all that was packed.
-        let next = match &mut self.packer {
-            Some(packer) => next_packed(&mut self.unsent, packer),
-            None => self.unsent.pop_front(),
-        };
-        if let Some(part) = next {
+        if let Some(part) = next_packed(&mut self.unsent, &mut self.packer) {
             let message = ManagerMessage { kind: Some(Kind::Assignment(part)) };
             // The channel has room: this task is its only sender.
             let _ = self.assignments.try_send(Ok(message));

@@ -11,6 +11,7 @@ use shoal_model::{
     ControlCall, ControlError, Difference, NodeAssignment, NodeDescription, RegistryAuth,
     Rotations, Row, Rows, State, Task, TaskState, TaskStatus, Timestamp, docker,
 };
+use shoal_row_packing::RowUnpacker;
 use shoal_rpc::{
     AgentMessage, Applied, Assignment, Heartbeat, Hello, IssueRequest, LogSubscription,
     TaskStatuses, Tls, agent_message::Kind as ToManager, certificates_client::CertificatesClient,
@@ -119,7 +120,7 @@ pub(crate) fn hello(node: &Identity) -> AgentMessage {
         known: Vec::new(),
         generation: 0,
         reports_paths: true,
-        unpacks_rows: false,
+        unpacks_rows: true,
         running_tasks: Vec::new(),
     }))
 }
@@ -238,6 +239,7 @@ impl Agent {
             let mut claimed: BTreeMap<String, TaskState> = BTreeMap::new();
             let mut heartbeats = interval(HEARTBEAT_INTERVAL);
             let mut parts = Difference::default();
+            let mut unpacker = RowUnpacker::default();
             let mut rows = Rows::default();
             let mut waits = false;
             loop {
@@ -261,7 +263,7 @@ impl Agent {
                     Ok(Some(message)) => match message.kind.unwrap() {
                         FromManager::Assignment(a) => {
                             let more = a.more;
-                            gather(&mut parts, a);
+                            gather(&mut parts, a, &mut unpacker);
                             if more {
                                 continue;
                             }
@@ -333,12 +335,15 @@ impl Agent {
 }
 
 /// Adds a message to the earlier ones of the same assignment.
-fn gather(parts: &mut Difference, part: Assignment) {
+fn gather(parts: &mut Difference, part: Assignment, unpacker: &mut RowUnpacker) {
     parts.base = (!part.whole).then_some(part.base);
     parts.generation = part.generation;
     parts.kept.extend(part.kept);
     parts.gone.extend(part.gone.iter().map(|key| serde_json::from_slice(key).unwrap()));
-    parts.rows.extend(part.rows.iter().flat_map(|rows| Row::read_all(rows)).map(Result::unwrap));
+    if !part.packed.is_empty() {
+        let rows = unpacker.unpack(&part.packed).unwrap();
+        parts.rows.extend(Row::read_all(&rows).map(Result::unwrap));
+    }
 }
 
 /// The state to report for a task; `None` if it was reported before.

@@ -11,6 +11,7 @@ pub(super) fn request(of: &LogSelector, options: LogOptions) -> LogsRequest {
     LogsRequest {
         tasks,
         service,
+        // A 0.6.0 leader would otherwise send single lines.
         batches: true,
         follow: options.follow,
         stdout: options.stdout,
@@ -37,7 +38,7 @@ pub(super) fn options(request: &LogsRequest) -> LogOptions {
     }
 }
 
-pub(super) fn forwarded(line: LogLine) -> ForwardedLine {
+fn forwarded(line: LogLine) -> ForwardedLine {
     ForwardedLine {
         node_id: line.node_id,
         line: Some(shoal_rpc::LogLine {
@@ -56,12 +57,9 @@ pub(super) fn batch(lines: Vec<LogLine>) -> ForwardedLine {
     ForwardedLine { lines, ..ForwardedLine::default() }
 }
 
-/// Lines of one message. Managers of earlier versions send one line in each.
+/// Lines of one message.
 pub(super) fn lines(forwarded: ForwardedLine) -> Vec<LogLine> {
-    match forwarded.lines.is_empty() {
-        true => line(forwarded).into_iter().collect(),
-        false => forwarded.lines.into_iter().filter_map(line).collect(),
-    }
+    forwarded.lines.into_iter().filter_map(line).collect()
 }
 
 fn line(forwarded: ForwardedLine) -> Option<LogLine> {

@@ -2,10 +2,7 @@
 
 use super::{Call, logs};
 use crate::{Manager, error::status_of, manager::Shared};
-use futures_util::{
-    StreamExt,
-    stream::{self, BoxStream},
-};
+use futures_util::{StreamExt, stream::BoxStream};
 use shoal_common::boxed;
 use shoal_rpc::{
     ForwardReply, ForwardRequest, ForwardedLine, LogsRequest, control_server, forward_reply,
@@ -47,17 +44,11 @@ impl control_server::Control for ControlService {
     ) -> Result<Response<Self::LogsStream>, Status> {
         self.0.term()?;
         let request = request.into_inner();
-        let (options, batches) = (logs::options(&request), request.batches);
+        let options = logs::options(&request);
         let lines = Manager(self.0.clone()).service_logs(logs::selector(request), options);
         let lines = lines.map_err(|e| status_of(&e))?;
-        let forwarded = lines.flat_map(move |lines| {
-            let messages = match lines {
-                Ok(lines) if batches => vec![Ok(logs::batch(lines))],
-                Ok(lines) => lines.into_iter().map(|line| Ok(logs::forwarded(line))).collect(),
-                Err(error) => vec![Err(status_of(&error))],
-            };
-            stream::iter(messages)
-        });
+        let forwarded =
+            lines.map(|lines| lines.map(logs::batch).map_err(|error| status_of(&error)));
         Ok(Response::new(forwarded.boxed()))
     }
 }

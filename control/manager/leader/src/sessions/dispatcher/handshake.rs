@@ -8,7 +8,6 @@ use crate::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use shoal_decisions::too_old;
 use shoal_model::{NodeDescription, NodeState, ProtocolLevel, State};
-use shoal_row_packing::RowPacker;
 use shoal_rpc::{AgentMessage, Hello, agent_message::Kind as FromAgent};
 use std::{
     net::{IpAddr, SocketAddr},
@@ -37,7 +36,6 @@ impl SessionTask {
         };
         let known = hello.known.iter().map(|s| (s.network.clone(), s.digest));
         self.subscriber.set_known_sections(known.collect());
-        self.packer = hello.unpacks_rows.then(RowPacker::default);
         if matches!(first, Some(FromAgent::Follow(_))) {
             self.session.follower = Some(Arc::default());
             self.check_follower()?;
