@@ -106,7 +106,7 @@ pub struct PeerRow {
     /// Whether its tunnel accepts AES-256-GCM.
     #[serde(default)]
     pub accepts_aes: bool,
-    /// Where it tells which connections are its proxy's. `None`: it or the leader has an earlier version.
+    /// Where it tells which connections are its proxy's. `None`: it has reported no address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_addr: Option<SocketAddr>,
     /// Its WireGuard in the other address family, if the host has both.

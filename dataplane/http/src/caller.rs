@@ -17,10 +17,6 @@ use std::{
 };
 use tokio::{net::TcpSocket, sync::Mutex, task::spawn_blocking};
 
-/// Bytes that a task on a node of 0.3.0 may send ahead. Below 1 MiB the window's scale is smaller than the
-/// kernel's usual one, by which such a node knows the proxies' connections when it drains.
-const WINDOW_CLAMP: u32 = (1 << 20) - 1;
-
 /// All threads share it. Its namespace lives until the last has let go.
 pub(crate) struct Caller {
     pub(crate) about: shoal_routes::Caller,
@@ -99,11 +95,7 @@ impl Caller {
     }
 
     /// A socket of its namespace that can connect to this address.
-    pub(crate) async fn socket(
-        self: &Arc<Self>,
-        to: SocketAddr,
-        has_small_window: bool,
-    ) -> io::Result<TcpSocket> {
+    pub(crate) async fn socket(self: &Arc<Self>, to: SocketAddr) -> io::Result<TcpSocket> {
         let mut stock = self.stock[usize::from(to.is_ipv6())].clone().lock_owned().await;
         if stock.is_empty() {
             let caller = self.clone();
@@ -115,9 +107,6 @@ impl Caller {
             stock = filled.await?.inspect_err(|_| self.refused.count(Refusal::Sockets))?;
         }
         let socket = Socket::from(stock.pop().ok_or(io::ErrorKind::NotFound)?);
-        if has_small_window {
-            crate::process::system::clamp_window(socket.as_fd(), WINDOW_CLAMP)?;
-        }
         Ok(TcpSocket::from_std_stream(socket.into()))
     }
 }

@@ -51,7 +51,6 @@ pub async fn probe_task(stream: TcpStream, check: &HealthCheck, scheme: Scheme) 
         port: address.port(),
         scheme,
         skips_verification: true,
-        has_small_window: false,
     };
     probe(stream, check, &target, target.is_tls().then(|| &*ANY_CERTIFICATE)).await
 }

@@ -97,8 +97,6 @@ pub struct Established {
     pub local: SocketAddr,
     /// Where it is connected to.
     pub peer: SocketAddr,
-    /// The window scale of its peer (RFC 7323).
-    pub peer_scale: u8,
     /// The id of the cgroup in which the socket was made.
     pub cgroup: u64,
 }
@@ -108,34 +106,26 @@ pub struct Established {
 /// # Errors
 /// When the kernel refuses.
 pub fn established() -> Result<Vec<Established>, LinksError> {
-    // The offset of the two scales in `struct tcp_info`. That of the peer is the first bit field.
-    const SCALES: usize = 6;
     // `INET_DIAG_CGROUP_ID` in `linux/inet_diag.h`, since Linux 5.8.
     const CGROUP_ID: u16 = 21;
     let failed = |source| LinksError::Sockets { source };
     let (socket, mut found) = (open().map_err(failed)?, Vec::new());
     for family in [AF_INET, AF_INET6] {
         let each = |listed: InetResponse| {
-            let (id, mut peer_scale, mut cgroup) = (&listed.header.socket_id, 0, [0; 8]);
+            let id = &listed.header.socket_id;
+            let mut cgroup = [0; 8];
             for attribute in &listed.nlas {
-                match attribute {
-                    Nla::TcpInfo(info) => {
-                        peer_scale = info.get(SCALES).map_or(0, |both| both & 0xf)
-                    }
-                    other if (other.kind(), other.value_len()) == (CGROUP_ID, cgroup.len()) => {
-                        other.emit_value(&mut cgroup);
-                    }
-                    _ => {}
+                if (attribute.kind(), attribute.value_len()) == (CGROUP_ID, cgroup.len()) {
+                    attribute.emit_value(&mut cgroup);
                 }
             }
             found.extend((listed.header.state == TCP_ESTABLISHED).then(|| Established {
                 local: SocketAddr::new(id.source_address.to_canonical(), id.source_port),
                 peer: SocketAddr::new(id.destination_address.to_canonical(), id.destination_port),
-                peer_scale,
                 cgroup: u64::from_ne_bytes(cgroup),
             }));
         };
-        list(&socket, family, Transport::Tcp, ExtensionFlags::INFO, each).map_err(failed)?;
+        list(&socket, family, Transport::Tcp, ExtensionFlags::empty(), each).map_err(failed)?;
     }
     Ok(found)
 }

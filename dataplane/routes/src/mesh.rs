@@ -2,7 +2,7 @@
 use crate::ServiceTasks;
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
@@ -23,9 +23,6 @@ pub struct MeshService {
     pub tasks: BTreeMap<String, ServiceTasks>,
     /// Ids of the tasks that alone get requests while one of them can be used: the local or near ones.
     pub preferred: Vec<String>,
-    /// Ids of the tasks whose nodes ask which connections are a proxy's. Nodes of earlier versions know them
-    /// by a small window.
-    pub asking: BTreeSet<String>,
     /// Whether all requests of a caller go to one task: `shoal.lb.affinity`.
     pub has_affinity: bool,
     /// The services that get a share of its requests.

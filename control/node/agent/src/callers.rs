@@ -65,7 +65,6 @@ async fn wait<L: Future<Output = ByNode>, A: Future<Output = Vec<Ends>>>(
 async fn of_others(context: &RunnerContext, node: CallerNode, mut all: Vec<Ends>) -> Vec<Ends> {
     all.truncate(MAX_IDENTIFIED);
     let of_proxy = match node {
-        CallerNode::Earlier => Vec::new(),
         CallerNode::Own => context.plane.identify(None, &all).await,
         CallerNode::Other(node, addr) => {
             let own = context.certificate.borrow().clone();

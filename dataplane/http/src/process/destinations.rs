@@ -97,7 +97,6 @@ fn plan(mesh: &Mesh, id: &str, at: &Destination, old: &Snapshot) -> DestinationP
                     port: at.port,
                     scheme,
                     skips_verification: false,
-                    has_small_window: !own.asking.contains(task),
                 }),
                 service: Some(service.clone()),
                 preferred_below: if own.preferred.contains(task) { tasks.spill_limit() } else { 0 },

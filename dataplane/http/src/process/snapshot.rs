@@ -409,13 +409,7 @@ impl Builder {
             let cookie = pool.sticky.as_ref().map(|_| cookie(&host, port)).unwrap_or_default();
             let skips_verification = pool.skips_verify.unwrap_or(settings.insecure_skip_verify)
                 && pool.scheme == Scheme::Https;
-            let target = old.target(Target {
-                host,
-                port,
-                scheme: pool.scheme,
-                skips_verification,
-                has_small_window: false,
-            });
+            let target = old.target(Target { host, port, scheme: pool.scheme, skips_verification });
             let wanted = pool.health_check.as_ref().filter(|_| passes.is_none());
             let check = wanted.map(|wanted| match checks.get(&target) {
                 Some(check) if check.wanted == *wanted => Arc::clone(check),

@@ -62,7 +62,7 @@ mod tests {
 
     fn target(port: u16) -> Target {
         let (host, scheme) = (Host::Outside("a".to_owned()), Default::default());
-        Target { host, port, scheme, skips_verification: false, has_small_window: false }
+        Target { host, port, scheme, skips_verification: false }
     }
 
     fn pool(ports: &[u16]) -> Arc<PoolPlan> {

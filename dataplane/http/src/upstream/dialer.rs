@@ -63,8 +63,6 @@ pub(crate) struct Target {
     pub(crate) port: u16,
     pub(crate) scheme: Scheme,
     pub(crate) skips_verification: bool,
-    /// See [`shoal_routes::MeshService::asking`]. As a part of the target, a change retires its connections.
-    pub(crate) has_small_window: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -174,7 +172,7 @@ impl Dialer {
             let to = SocketAddr::new(address, target.port);
             let connected = match caller {
                 Some(caller) => {
-                    let socket = caller.socket(to, target.has_small_window).await;
+                    let socket = caller.socket(to).await;
                     let socket =
                         socket.map_err(|error| io::Error::new(io::ErrorKind::QuotaExceeded, error));
                     timeout(CONNECT, socket?.connect(to)).await

@@ -260,17 +260,6 @@ async fn a_destination_of_ipv6_leads_to_the_tasks_addresses_of_ipv6() {
 }
 
 #[tokio::test]
-async fn a_connection_to_a_task_has_a_small_window_scale() {
-    let (f, [_task]) = Between::new().await;
-    let mut client = f.client(false).await;
-    client.ask("GET app/", &[]).await;
-    let listed =
-        Command::new("ss").args(["-Hti", &format!("sport = :{TASK_PORT}")]).output().unwrap();
-    let listed = String::from_utf8(listed.stdout).unwrap();
-    assert!(listed.contains("wscale:4,"), "{listed}");
-}
-
-#[tokio::test]
 async fn a_policy_holds_for_each_request_also_on_a_connection_that_was_open_before_it() {
     let (mut f, tasks) = Between::new::<2>().await;
     let mut client = f.client(false).await;

@@ -97,7 +97,6 @@ mod tests {
     fn a_connection_counts_only_at_the_container_that_has_opened_it() {
         let connected = [(40_000, 5432), (50_051, 41_000), (80, 42_000), (33_000, 50_052)];
         let connected = connected.map(|(own, other): (u16, u16)| Established {
-            peer_scale: 0,
             cgroup: 0,
             local: ([10, 0, 0, 1], own).into(),
             peer: ([10, 0, 0, 2], other).into(),

@@ -12,9 +12,6 @@ use std::{
     sync::Arc,
 };
 
-/// The proxies of 0.3.0 have a window of less than 1 MiB, and so at most this scale. Linux offers 7 or more.
-const EARLIER_WINDOW_SCALE: u8 = 4;
-
 /// The caller's end of a connection, and the task's.
 pub type Ends = (SocketAddr, SocketAddr);
 
@@ -25,8 +22,6 @@ pub enum CallerNode {
     Own,
     /// The one with this id, which answers at this address.
     Other(String, SocketAddr),
-    /// One that cannot be asked, and the connection has the window of its proxy.
-    Earlier,
 }
 
 impl Plane {
@@ -96,7 +91,6 @@ fn by_node(table: &NodeTable, open: &[Established]) -> BTreeMap<CallerNode, Vec<
         {
             None => CallerNode::Own,
             Some((id, Some(addr))) => CallerNode::Other(id.clone(), addr),
-            Some(_) if one.peer_scale <= EARLIER_WINDOW_SCALE => CallerNode::Earlier,
             Some(_) => continue,
         };
         all.entry(node).or_default().push((one.peer, one.local));
@@ -110,14 +104,13 @@ mod tests {
     use crate::tables::tests::table;
 
     #[test]
-    fn the_window_counts_only_for_a_node_that_cannot_be_asked() {
+    fn a_connection_counts_only_if_its_node_can_be_asked() {
         let (mut table, at) = (table(vec![]), SocketAddr::from(([10, 0, 1, 12], 80)));
         table.peers[0].allowed_ips.push(at.ip().into());
-        let open =
-            [4, 7].map(|peer_scale| Established { local: at, peer: at, peer_scale, cgroup: 0 });
-        assert_eq!(by_node(&table, &open), [(CallerNode::Earlier, vec![(at, at)])].into());
+        let open = [Established { local: at, peer: at, cgroup: 0 }];
+        assert_eq!(by_node(&table, &open), BTreeMap::new());
         table.peers[0].drain_addr = Some(at);
         let other = CallerNode::Other(table.peers[0].node_id.clone(), at);
-        assert_eq!(by_node(&table, &open), [(other, vec![(at, at); 2])].into());
+        assert_eq!(by_node(&table, &open), [(other, vec![(at, at)])].into());
     }
 }

@@ -179,7 +179,6 @@ mod tests {
             let connection = Established {
                 local: ([10, 0, 1, 11], port).into(),
                 peer: (peer, 40_000).into(),
-                peer_scale: 7,
                 cgroup: 0,
             };
             assert_eq!(reported.is_client(&connection), is_client, "{peer:?} to port {port}");

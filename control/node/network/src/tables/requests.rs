@@ -64,14 +64,14 @@ pub(crate) fn requests(
         if !destinations.is_empty() {
             let plan = resolve(service);
             canaries.extend(plan.canaries.iter().map(|share| share.service));
-            let described = describe(table, service, &plan);
+            let described = describe(service, &plan);
             all.mesh.insert(service.id.clone(), MeshService { destinations, ..described });
         }
     }
     for canary in canaries {
         // Its own canaries get none of another service's requests.
         let described =
-            || MeshService { canaries: Vec::new(), ..describe(table, canary, &resolve(canary)) };
+            || MeshService { canaries: Vec::new(), ..describe(canary, &resolve(canary)) };
         all.mesh.entry(canary.id.clone()).or_insert_with(described);
     }
     all.callers = callers(table, local, &all.networks);
@@ -113,7 +113,7 @@ fn key(network: &str, address: IpAddr) -> String {
     format!("{network}/{}", if address.is_ipv4() { 4 } else { 6 })
 }
 
-fn describe(table: &NodeTable, service: &TableService, plan: &Plan<'_>) -> MeshService {
+fn describe(service: &TableService, plan: &Plan<'_>) -> MeshService {
     // These are the same on all networks.
     let mut none = service_tasks(service, plan);
     let preferred = std::mem::take(&mut none.preferred);
@@ -133,17 +133,12 @@ fn describe(table: &NodeTable, service: &TableService, plan: &Plan<'_>) -> MeshS
     for (key, addresses) in backends {
         set_backends(tasks.entry(key).or_insert(none.clone()), plan, addresses);
     }
-    let asking = service
-        .tasks
-        .iter()
-        .filter(|task| table.peers.get(&task.node_id).is_none_or(|peer| peer.drain_addr.is_some()));
     MeshService {
         name: service.name.clone(),
         labels: service.options.requests.clone(),
         destinations: Vec::new(),
         tasks,
         preferred: preferred.into_iter().collect(),
-        asking: asking.map(|task| task.id.clone()).collect(),
         has_affinity: none.has_affinity,
         canaries,
         access: match &plan.access {
