@@ -8,8 +8,7 @@
 //! [`run`] accepts control connections, checks the engine and hands over. It starts these tokio tasks:
 //!
 //! - one for each control connection, which ends with the connection;
-//! - one that answers `wg show`;
-//! - one that waits 10 s before an earlier version may take over, if one has asked for that.
+//! - one that answers `wg show`.
 //!
 //! The engine (`shoal-overlay`) and the name servers (`shoal-dns`) have threads of their own, and
 //! one thread reads `/etc/resolv.conf` after that has been replaced.

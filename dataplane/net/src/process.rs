@@ -7,7 +7,6 @@ mod files;
 mod key;
 mod requests;
 mod table;
-mod way_back;
 
 use crate::{
     CipherChoice, NetClientError,
@@ -40,7 +39,6 @@ use tokio::{
     net::UnixStream,
     sync::{Mutex, Notify, mpsc, watch},
 };
-use way_back::WayBack;
 use zeroize::Zeroizing;
 
 pub use files::LOCK_FILE;
@@ -154,7 +152,6 @@ pub(crate) struct Process {
     handovers: mpsc::Sender<UnixStream>,
     /// Receives replacements for a control socket whose file was deleted.
     control_sockets: mpsc::Sender<ControlSocket>,
-    way_back: WayBack,
 }
 
 #[derive(Default)]
@@ -245,7 +242,6 @@ async fn serve(arguments: NetArguments) -> Result<(), NetError> {
         stop: Notify::new(),
         handovers,
         control_sockets,
-        way_back: WayBack::new(),
     });
     process.resume(arguments.mtu).await?;
     let listener = match previous {

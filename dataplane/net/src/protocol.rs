@@ -244,7 +244,7 @@ pub(crate) enum Request {
     /// The same for the peers with these public keys.
     ProbePathsTo(BTreeSet<String>),
     /// Says that the caller's handshakes have the usual timestamps, before it asks for a handover.
-    /// Versions whose timestamps lag neither send nor know it.
+    /// Only processes up to 0.6.0 need it.
     UsualTimestamps,
     /// Asks this process to hand over to the caller. `handover` uses the connection after the
     /// reply.

@@ -26,7 +26,7 @@ use rustix::fd::OwnedFd;
 use serde::{Deserialize, Serialize};
 use shoal_maps::MAX_WORKERS;
 use shoal_paths::{Link, Member, Path};
-use shoal_wireguard::{Identity, TIMESTAMP_STEP};
+use shoal_wireguard::TIMESTAMP_STEP;
 use std::{
     io,
     net::{Ipv4Addr, SocketAddr},
@@ -109,12 +109,6 @@ impl EngineState {
 }
 
 impl UserspaceEngine {
-    /// Makes the timestamps in handshakes lag as those of earlier versions do. Such a version can
-    /// replace this engine after [`EARLIER_LAG`](crate::EARLIER_LAG).
-    pub fn lag_as_earlier_versions(&self) {
-        self.peers().identities().for_each(Identity::lag_as_earlier_versions);
-    }
-
     /// Returns the state that another engine needs to replace this one. This engine still carries
     /// packets, but begins no handshakes. If the other engine fails, [`UserspaceEngine::resume`]
     /// restores this one.

@@ -73,7 +73,7 @@ pub use peers::{
 };
 pub use shoal_paths::{Obstacle, PathKind, PathOptions, PathStatus};
 pub use shoal_shaper::Load;
-pub use shoal_wireguard::{Cipher, EARLIER_LAG, has_aes_instructions};
+pub use shoal_wireguard::{Cipher, has_aes_instructions};
 
 /// Bytes to which `gso_max_size` (and `gso_ipv4_max_size`) of the containers' own devices may be
 /// set. A GSO packet of this size still fits one `UDP_SEGMENT` send (65,507 bytes) after each of

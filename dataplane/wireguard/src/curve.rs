@@ -5,16 +5,11 @@
 //! is proven to compute the function in constant time. It takes half as long as curve25519-dalek,
 //! which is used elsewhere.
 
-use crate::EARLIER_LAG;
 use parking_lot::{Mutex, MutexGuard};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use std::{
     collections::HashMap,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+    sync::{Arc, OnceLock},
 };
 use subtle::ConstantTimeEq as _;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
@@ -70,8 +65,6 @@ pub struct Identity {
     /// The last other result, with its public key. An initiation may be read twice, once for each
     /// cipher.
     last: Mutex<Option<LastResult>>,
-    /// Whether its handshakes have the timestamps of earlier versions.
-    lags: AtomicBool,
 }
 
 type LastResult = ([u8; 32], Option<Zeroizing<[u8; 32]>>);
@@ -84,19 +77,7 @@ impl Identity {
     #[must_use]
     pub fn new(secret: Secret) -> Identity {
         let public = secret.public();
-        let lags = AtomicBool::new(false);
-        Identity { secret, public, peers: Mutex::default(), last: Mutex::default(), lags }
-    }
-
-    /// Makes the timestamps of its handshakes lag as those of earlier versions do. After
-    /// [`EARLIER_LAG`] peers accept the handshakes of such a version with this key.
-    pub fn lag_as_earlier_versions(&self) {
-        self.lags.store(true, Ordering::Relaxed);
-    }
-
-    /// By how much the timestamps of its handshakes lag.
-    pub(crate) fn lag(&self) -> Duration {
-        if self.lags.load(Ordering::Relaxed) { EARLIER_LAG } else { Duration::ZERO }
+        Identity { secret, public, peers: Mutex::default(), last: Mutex::default() }
     }
 
     /// Caches the secret shared with a peer, until [`Identity::remove_peer`].

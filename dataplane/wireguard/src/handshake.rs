@@ -23,13 +23,10 @@ const RECENT: u64 = 10;
 /// A timestamp (TAI64N). Each initiation must have a later one than the sender's last.
 pub(crate) type Tai64n = [u8; 12];
 
-/// By how much the timestamps of earlier versions of Shoal lag behind those of all implementations.
-pub const EARLIER_LAG: Duration = Duration::from_secs(10);
-
-/// This host's time, less `lag`. The next timestamp after `last` if that is not later.
-pub(crate) fn timestamp_after(last: &Tai64n, lag: Duration) -> Tai64n {
+/// This host's time. The next timestamp after `last` if that is not later.
+pub(crate) fn timestamp_after(last: &Tai64n) -> Tai64n {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = timestamp(rounded(now.saturating_sub(lag)));
+    let now = timestamp(rounded(now));
     if now > *last {
         return now;
     }
@@ -161,7 +158,7 @@ impl Initiation {
 
     /// Whether it was begun just now, by the clocks of both nodes.
     pub(crate) fn is_recent(&self) -> bool {
-        let now = timestamp_after(&[0; 12], Duration::ZERO);
+        let now = timestamp_after(&[0; 12]);
         seconds(&self.timestamp).abs_diff(seconds(&now)) < RECENT
     }
 
@@ -206,11 +203,10 @@ mod tests {
 
     #[test]
     fn timestamps_increase_also_when_the_clock_was_set_back() {
-        let after = |last: &Tai64n| timestamp_after(last, Duration::ZERO);
-        let first = after(&[0; 12]);
+        let first = timestamp_after(&[0; 12]);
         let ahead = timestamp(Duration::new(1 << 40, 999_999_999));
-        let next = after(&ahead);
-        assert!(first < ahead && ahead < next && next < after(&next));
+        let next = timestamp_after(&ahead);
+        assert!(first < ahead && ahead < next && next < timestamp_after(&next));
         assert_eq!(next, timestamp(Duration::from_secs((1 << 40) + 1)));
     }
 

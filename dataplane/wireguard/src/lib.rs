@@ -20,7 +20,7 @@ mod window;
 
 pub use cookie::{Admission, HandshakeLimiter};
 pub use curve::{Identity, Secret};
-pub use handshake::{EARLIER_LAG, Initiation, TIMESTAMP_STEP};
+pub use handshake::{Initiation, TIMESTAMP_STEP};
 pub use message::{COOKIE_LEN, INITIATION_LEN, Message, OVERHEAD, RESPONSE_LEN};
 pub use one_way::{OneWayHandshake, OneWayKey};
 pub use shoal_cipher::{Cipher, has_aes_instructions};

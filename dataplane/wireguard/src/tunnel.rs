@@ -271,7 +271,7 @@ impl Tunnel {
             return false;
         }
         let index = self.free_index();
-        self.own_timestamp = timestamp_after(&self.own_timestamp, self.own.lag());
+        self.own_timestamp = timestamp_after(&self.own_timestamp);
         let (own, timestamp) = (&self.own, &self.own_timestamp);
         let handshake =
             InitiatedHandshake::new(own, &self.peer, self.cipher, (index, timestamp), message);

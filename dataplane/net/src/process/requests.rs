@@ -1,13 +1,10 @@
 //! Answers requests at the control socket.
 use super::{Process, table::TableError};
 use crate::{
-    engine::AnyEngine,
     protocol::{MAX_FRAME, NetStatus, PeerReport, Reply, Request},
     status_update::{SentPeers, StatusUpdate},
 };
-use shoal_overlay::{
-    Cipher, EARLIER_LAG, Obstacle, PathKind, decode_public_key, encode_public_key,
-};
+use shoal_overlay::{Cipher, Obstacle, PathKind, decode_public_key, encode_public_key};
 use shoal_processes::{Channel, ControlSocket, log::remote};
 use std::{
     cell::LazyCell,
@@ -35,13 +32,8 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
         }
         Err(error) => (Reply::Refused(error.reason()), false),
     };
-    let (mut opening, mut caller_lags) = (process.way_back.opening(), true);
     loop {
-        let received = tokio::select! {
-            received = channel.receive::<Request>() => received,
-            _ = opening.changed() => return,
-        };
-        let Ok(request) = received else { return };
+        let Ok(request) = channel.receive::<Request>().await else { return };
         let (reply, stop) = match request {
             Ok(Request::Apply(table)) => applied(&mut sent, process.apply(*table).await),
             Ok(Request::Change(change)) => {
@@ -64,7 +56,7 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                 let names = tasks.iter().map(|task| (task.clone(), lookups.take_names(task)));
                 (Reply::Names(names.collect()), false)
             }
-            Ok(Request::Ping) => (Reply::Done, false),
+            Ok(Request::Ping | Request::UsualTimestamps) => (Reply::Done, false),
             Ok(Request::UnresponsivePeers(known)) => {
                 (Reply::UnresponsivePeers(process.changed_unresponsive(&known).await), false)
             }
@@ -73,17 +65,6 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                 Err(reason) => (Reply::Refused(reason.to_string()), false),
             },
             Ok(Request::ProbePathsTo(keys)) => (process.probe_paths_to(&keys), false),
-            Ok(Request::UsualTimestamps) => {
-                caller_lags = false;
-                (Reply::Done, false)
-            }
-            Ok(Request::HandOver) if caller_lags && !process.admits_earlier_version() => {
-                let reason = format!(
-                    "nothing to do: the handover to an earlier version follows within {} s",
-                    EARLIER_LAG.as_secs()
-                );
-                (Reply::Refused(reason), false)
-            }
             Ok(Request::HandOver) => match process.handovers.try_send(channel.into_stream()) {
                 Ok(()) => return,
                 Err(error) => {
@@ -119,16 +100,6 @@ impl Process {
         channel.send(&Reply::Done).await?;
         let socket = ControlSocket::receive(channel.stream()).await?;
         self.control_sockets.send(socket).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
-    }
-
-    /// Whether an earlier version may take over now. If not, prepares that.
-    fn admits_earlier_version(&self) -> bool {
-        match &self.engine {
-            AnyEngine::Userspace(engine) => {
-                self.way_back.admits(|| engine.lag_as_earlier_versions())
-            }
-            AnyEngine::Kernel(_) => true,
-        }
     }
 
     fn probe_paths_to(&self, keys: &BTreeSet<String>) -> Reply {

@@ -242,10 +242,7 @@ fn peer(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        engine::{AnyEngine, EngineChoice},
-        process::WayBack,
-    };
+    use crate::engine::{AnyEngine, EngineChoice};
     use shoal_dns::NameServerState;
     use shoal_links::{Links, NetNs};
     use shoal_overlay::{EngineConfig, PrivateKey};
@@ -303,7 +300,6 @@ mod tests {
             stop: Notify::new(),
             handovers: mpsc::channel(1).0,
             control_sockets: mpsc::channel(1).0,
-            way_back: WayBack::new(),
         }
     }
 

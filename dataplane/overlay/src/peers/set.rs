@@ -132,11 +132,6 @@ struct PeerEntry {
 }
 
 impl PeerSet {
-    /// The workers' keys.
-    pub(crate) fn identities(&self) -> impl Iterator<Item = &Identity> {
-        self.workers.iter().map(|worker| &*worker.identity)
-    }
-
     pub(crate) fn new(
         workers: Vec<WorkerHandle>,
         next_number: u32,

@@ -185,25 +185,6 @@ fn a_peer_whose_clock_was_ahead_before_its_restart_gets_a_handshake() {
 }
 
 #[test]
-fn timestamps_that_begin_to_lag_still_grow_and_do_not_run_ahead() {
-    let ([mut a, mut b], now) = (pair(), Instant::now());
-    connect(&mut a, &mut b, now);
-    let before = b.peer_timestamp;
-    a.own.lag_as_earlier_versions();
-    std::thread::sleep(Duration::from_millis(20));
-    response(&mut b, &initiation(&mut a, now), now).unwrap();
-    assert!(
-        before < b.peer_timestamp && b.peer_timestamp < timestamp_after(&before, Duration::ZERO)
-    );
-
-    // A peer that knows no timestamp yet gets one that an earlier version follows at once.
-    let other = identity();
-    let (mut to_other, mut other) = (tunnel(&a.own, &other, 3), tunnel(&other, &a.own, 4));
-    connect(&mut to_other, &mut other, now);
-    assert!(other.peer_timestamp <= timestamp_after(&[0; 12], crate::EARLIER_LAG));
-}
-
-#[test]
 fn one_of_two_simultaneous_handshakes_is_abandoned() {
     let ([mut a, mut b], now) = (pair(), Instant::now());
     a.set_peer_is_shoal();
