@@ -73,8 +73,6 @@ pub struct ListedCopy {
     pub generation: u64,
     /// An old copy that may have later writes than those from which the current copy continued.
     pub newer: bool,
-    /// A standby's copy that a restore would overwrite, because a node has an earlier version.
-    pub overwritable: bool,
 }
 
 impl fmt::Display for ListedCopy {

@@ -2,7 +2,7 @@
 use super::kept::{self, Kept};
 use crate::{
     generations::{Copies, claimed_volumes},
-    standby::{Reports, is_leaving, live_pairs, report_of, round_of},
+    standby::{Reports, is_leaving, live_pairs, round_of},
     volumes::{current_claims, local_volumes},
 };
 use shoal_common::kept_volumes::Reason;
@@ -141,7 +141,6 @@ fn sequence_of(node: &Node, stored_as: &str) -> Option<i64> {
 fn of_pair(state: &State, reports: &Reports, pair: &Pair) -> Vec<ListedCopy> {
     let Some(node) = state.nodes.get(&pair.standby) else { return Vec::new() };
     let round = round_of(reports, pair);
-    let is_earlier = |id: &&String| report_of(reports, id).is_some_and(|it| it.contents.is_none());
     let copies = pair.volumes.iter().enumerate().map(|(index, volume)| {
         let mut copy = located(node, volume, CopyKind::Standby);
         copy.id = "standby".to_owned();
@@ -150,7 +149,6 @@ fn of_pair(state: &State, reports: &Reports, pair: &Pair) -> Vec<ListedCopy> {
         copy.time = round.map(|round| round.time);
         copy.sequence = round.and_then(|round| round.sequence);
         copy.size = round.and_then(|round| round.sizes.get(index).copied());
-        copy.overwritable = [&pair.writer, &pair.standby].iter().any(is_earlier);
         if round.is_none() {
             copy.unavailable.get_or_insert_with(|| "its node reports no complete copy".to_owned());
         }

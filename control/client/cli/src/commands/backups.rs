@@ -58,8 +58,7 @@ pub(super) async fn run(client: &Client, command: BackupCommand) -> CliResult<()
         BackupCommand::Restore { volume: name, snapshot, node, rename } => {
             if rename.is_none() && !name.starts_with('@') {
                 let is_used = |copy: &ListedCopy| copy.kind == CopyKind::Snapshot;
-                volume_recover::before_restore(client, volume_and_service(&name).0, is_used)
-                    .await?;
+                volume_recover::mention_newest(client, volume_and_service(&name).0, is_used).await;
             }
             let request = RestoreRequest { name, snapshot, node, rename, without_volumes: false };
             follow(client, &Job::Restore(request)).await

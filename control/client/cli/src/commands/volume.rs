@@ -30,7 +30,7 @@ pub(crate) async fn run(client: &Client, command: VolumeCommand) -> CliResult<()
         }
         VolumeCommand::Restore { volume, input, node, trial } => {
             if trial.is_none() {
-                volume_recover::before_restore(client, &volume, |_| false).await?;
+                volume_recover::mention_newest(client, &volume, |_| false).await;
             }
             volume_backup::restore(client, &volume, node.as_deref(), input.as_deref(), trial).await
         }

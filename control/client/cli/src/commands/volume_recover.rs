@@ -62,7 +62,7 @@ async fn carry_out(client: &Client, plan: &RecoveryPlan, force: bool) -> CliResu
             snapshot: Some(source.id.clone()),
             ..RestoreRequest::default()
         };
-        before_restore(client, &source.name, |_| true).await?;
+        mention_newest(client, &source.name, |_| true).await;
         return backups::follow(client, &Job::Restore(request)).await;
     }
     if !plan.reinstated.is_empty() {
@@ -127,24 +127,6 @@ pub(super) async fn mention_newest(
             dated(newest)
         );
     }
-}
-
-/// The same for a restore, which is rejected if the next round would overwrite the standby's copy.
-pub(super) async fn before_restore(
-    client: &Client,
-    volume: &str,
-    is_used: impl Fn(&ListedCopy) -> bool,
-) -> CliResult<()> {
-    let list = copies_of(client, volume).await.unwrap_or_default();
-    if let Some(standby) = list.replacement().filter(|newest| newest.overwritable) {
-        return Err(CliError::usage(format!(
-            "{} is the newest copy of {volume}, and a node with an earlier version could overwrite it \
-             after a restore: run `shoal volume recover {volume}`, or upgrade the nodes first",
-            dated(standby)
-        )));
-    }
-    mention_newest(client, volume, is_used).await;
-    Ok(())
 }
 
 fn dated(copy: &ListedCopy) -> String {
