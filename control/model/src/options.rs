@@ -65,7 +65,7 @@ pub const MAX_CANARIES: usize = 3;
 const MAX_PORT_NAMES: usize = 64;
 /// Maximum length of a stack's name, which is a part of its services' names.
 const MAX_STACK_NAME: usize = 63;
-/// The former name of [`Algorithm::Hash`]. Nodes of earlier versions know no other.
+/// The former name of [`Algorithm::Hash`]. Stored services may have it.
 const MAGLEV: &str = "maglev";
 /// Stands for clients of published ports in [`ServiceOptions::allow_from`].
 pub const OUTSIDE: &str = "outside";
@@ -532,17 +532,7 @@ pub fn node_options(spec: &docker::ServiceSpec, networks: &[&str]) -> BTreeMap<S
         Some(stack) => options.insert(STACK.to_owned(), stack.to_owned()),
         None => options.remove(STACK),
     };
-    // Nodes of 0.5.0 ignore these numbers if they are in quotes.
-    for label in [CANARY_WEIGHT, SCALE_MIN, SPILL_AT] {
-        options.entry(label.to_owned()).and_modify(|number| *number = shoal_labels::word(number));
-    }
-    if let Some(algorithm) = options.get_mut(ALGORITHM)
-        && *algorithm == Algorithm::Hash.as_str()
-    {
-        MAGLEV.clone_into(algorithm);
-    }
-    // Entries that are more than names travel apart. So a node of an earlier version, which cannot
-    // read them, refuses those callers and not none.
+    // Entries that are more than names travel apart, as nodes of 0.6.0 expect them.
     if let Some(policy) = options.get_mut(ALLOW_FROM).filter(|all| all.split(',').any(is_limited)) {
         let (limited, names): (Vec<&str>, _) = policy.split(',').partition(|e| is_limited(e));
         let limited = limited.join(",");

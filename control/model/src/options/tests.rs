@@ -228,10 +228,3 @@ fn a_policy_may_name_a_service_with_dots_but_no_address() {
         assert!(policy(value).is_err(), "{value}");
     }
 }
-
-#[test]
-fn nodes_get_numbers_without_quotes() {
-    let labels = [(CANARY_WEIGHT.to_owned(), "\"5\"".to_owned())];
-    let spec = docker::ServiceSpec { labels: Some(labels.into()), ..Default::default() };
-    assert_eq!(node_options(&spec, &[])[CANARY_WEIGHT], "5");
-}
