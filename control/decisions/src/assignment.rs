@@ -288,7 +288,7 @@ pub(crate) fn network(state: &State, network: &shoal_model::Network) -> TableNet
         internal: network.spec.internal == Some(true),
         subnet: network.subnet,
         subnet6: network.subnet6,
-        // A manager of an earlier version accepts any labels.
+        // An earlier version may have stored any labels.
         multicast_rate: shoal_model::multicast_rate(&network.spec).unwrap_or(0),
         trust: network.ingress.then(|| trust(state)).flatten().map(Box::new),
     }

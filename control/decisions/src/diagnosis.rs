@@ -93,7 +93,7 @@ use std::{
     sync::Arc,
 };
 
-/// What the nodes report of themselves, by node id. A node of an earlier version reports nothing.
+/// What the nodes report of themselves, by node id.
 pub type HealthReports = BTreeMap<String, Arc<NodeHealth>>;
 
 /// The status of the whole cluster. Reads all services and their tasks once.

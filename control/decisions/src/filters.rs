@@ -178,7 +178,7 @@ impl NodeRequirements {
         }
     }
 
-    /// A node of an older version reports no drivers, and is assumed to have all.
+    /// A node whose stored description lists no drivers is assumed to have all.
     fn plugins_present(&self, node: &Node) -> bool {
         let Some(has) = node.description.as_ref().map(|d| &d.plugins) else { return true };
         has.is_empty() || self.plugins.iter().all(|p| has.contains(p))

@@ -57,7 +57,7 @@ pub fn is_valid_at([begin, end]: [Timestamp; 2], now: Timestamp) -> bool {
 }
 
 /// Whether a node renews its certificate now. One from the future is replaced like an expired one,
-/// because nodes of version 0.5.0 and external CAs reject it.
+/// because external CAs reject it.
 pub fn is_renewal_due(node_id: &str, validity: [Timestamp; 2], now: Timestamp) -> bool {
     !is_valid_at(validity, now) || now >= renewal_at(node_id, validity)
 }

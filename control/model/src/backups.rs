@@ -246,7 +246,7 @@ pub struct SeriesStatus {
     pub next: Option<Timestamp>,
     /// Whether no ready node has the current copy of its volume.
     pub lost: bool,
-    /// Series with the same value are saved together. Empty from a leader of an earlier version.
+    /// Series with the same value are saved together.
     pub set: String,
     /// What has been done.
     pub history: History,

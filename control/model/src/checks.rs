@@ -27,7 +27,7 @@ pub type RouteResults = BTreeMap<String, bool>;
 /// Traefik's checks that a node runs for one task. The proxies run any further ones.
 pub const MAX_ROUTE_CHECKS: usize = 16;
 
-/// Orders one node's results, which arrive on several paths. Nodes of 0.5.0 always have the default.
+/// Orders one node's results, which arrive on several paths.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct ResultVersion(pub u64);
 

@@ -35,7 +35,7 @@ impl FixedAddresses {
         label.map_or("", |(_, value)| value).parse()
     }
 
-    /// The same for stored labels. A manager of an earlier version accepts any value.
+    /// The same for stored labels. An earlier version may have stored any value.
     pub fn of<'a>(
         labels: Option<impl IntoIterator<Item = (&'a String, &'a String)>>,
     ) -> FixedAddresses {

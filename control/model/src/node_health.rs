@@ -44,7 +44,7 @@ pub struct NodeHealth {
     /// Paths to other nodes with a problem.
     pub paths: Vec<FaultyPath>,
     /// Set while the node is overloaded. It then lists no paths, because their measurements say
-    /// nothing about the network, and a leader of an earlier version would blame a firewall.
+    /// nothing about the network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overload: Option<Overload>,
     /// Its paths within trusted subnets, if it has any.

@@ -61,7 +61,7 @@ pub fn expired(
     if series.name == STATE {
         let needed = staying.iter().flat_map(|one| &one.images).map(String::as_str);
         let needed = BTreeSet::from_iter(needed);
-        // A leader of an earlier version saves the state's list of images without tagging them.
+        // Snapshots of earlier versions have the state's list of images, but no tags for them.
         let listed = super::images(state);
         expired.extend(ours().filter(|one| {
             let image = one.snapshot.series.strip_prefix(IMAGE_PREFIX);

@@ -91,7 +91,7 @@ impl Obstacle {
         match self {
             Obstacle::Unreachable => format!(
                 "probes get no response: allow packets of {size} bytes on {uplink} to port \
-                 {port}/udp in both directions, and upgrade nodes of earlier versions"
+                 {port}/udp in both directions"
             ),
             Obstacle::Offloads(OffloadFault::OldPeer) => {
                 "the other node's version cannot verify TCP segments: upgrade it".to_owned()

@@ -148,7 +148,7 @@ impl Plane {
             let family = usize::from(a.address.is_ipv6());
             a.default_route &= !children.iter().any(|child| child.default_routes[family]);
         }
-        // A manager of an earlier version does not keep the task's copy of the label.
+        // A task that an earlier version has stored has no copy of the label.
         let of_service = assigned.service_labels.get(PUBLISH_ADDRESSES_LABEL).map(String::as_str);
         let label = task.host_addresses.as_deref().or(of_service);
         let ports = task_bindings(host_ports, label, &self.core.read().node.addresses)?;

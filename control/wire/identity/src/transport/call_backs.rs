@@ -1,6 +1,6 @@
 //! The last way to a node: it calls back through the leader, which joins the two connections.
 //!
-//! This is for pairs that the tunnel does not connect: one node runs 0.5.0, or the kernel's WireGuard
+//! This is for pairs that the tunnel does not connect: one node runs the kernel's WireGuard
 //! without a direct path, or a firewall hides it in a cluster without relays. The leader and the agent
 //! only pass the tickets on, in the nodes' sessions.
 
