@@ -13,6 +13,8 @@ const PAGE: &str = "docs/reference/releases.md";
 const STORE: &str = "docs/design/store.md";
 /// The manifest with the product's version.
 const MANIFEST: &str = "control/shoal/Cargo.toml";
+/// The source with the protocol level.
+const PROTOCOL: &str = "control/model/src/protocol.rs";
 
 /// A row of the table.
 #[derive(Debug)]
@@ -74,6 +76,7 @@ impl Releases {
     /// Compares the table with the files of the sources. Needs no history.
     pub(crate) fn check_sources(&self) -> anyhow::Result<()> {
         self.check_next(&product_version()?, newest_format(&read(STORE)?))?;
+        self.check_level(&read(PROTOCOL)?)?;
         for Release { version, format, .. } in &self.made {
             let archive = format!("tests/released/version-{format}.tar.gz");
             ensure!(
@@ -95,6 +98,21 @@ impl Releases {
             format == next.format,
             "{STORE} describes the data format {format}, but the last row in {PAGE} has {}",
             next.format
+        );
+        Ok(())
+    }
+
+    /// `source` is the text of [`PROTOCOL`].
+    fn check_level(&self, source: &str) -> anyhow::Result<()> {
+        let number = source.lines().find_map(|line| {
+            line.trim().strip_prefix("pub const CURRENT: Self = Self(")?.strip_suffix(");")
+        });
+        let number = number.with_context(|| format!("{PROTOCOL} has no current level"))?;
+        let level: u64 = number.parse().with_context(|| format!("{number:?} is no level"))?;
+        ensure!(
+            level == self.next.version.minor,
+            "{PROTOCOL} has the protocol level {level}, but the last row in {PAGE} has the version {}",
+            self.next.version
         );
         Ok(())
     }

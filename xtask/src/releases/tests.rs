@@ -44,6 +44,16 @@ fn the_sources_have_the_version_and_format_of_the_last_row() {
 }
 
 #[test]
+fn the_protocol_level_is_the_minor_number_of_the_last_row() {
+    let releases = Releases::parse(TABLE).unwrap();
+    let check =
+        |level| releases.check_level(&format!("    pub const CURRENT: Self = Self({level});"));
+    check(11).unwrap();
+    assert!(check(10).unwrap_err().to_string().contains("has the protocol level 10"));
+    assert!(releases.check_level("").unwrap_err().to_string().contains("no current level"));
+}
+
+#[test]
 fn the_newest_format_is_the_highest_that_adds_something() {
     assert_eq!(
         newest_format("Version 2 adds:\nVersion\n10 adds a file. Version 11 ignores it."),
