@@ -61,21 +61,23 @@ pub(crate) fn node_finding(state: &State, node: &Node) -> Option<Finding> {
     } else {
         "it cannot run tasks"
     };
-    let what = format!(
+    let mut what = format!(
         "the node runs {}, and this cluster needs at least {}; {effect}",
         level.release(),
         ProtocolLevel::PREVIOUS.release()
     );
-    let demote = match node.role {
-        Role::Manager => format!("shoal node demote {name} && "),
-        Role::Worker => String::new(),
-    };
-    let remedy = format!(
-        "on {host}, {}; or stop its containers and remove it: `{demote}shoal node rm --force {name}`",
+    let mut remedy = format!(
+        "on {host}, {}; or stop its containers and remove it: `shoal node rm --force {name}`",
         steps(level)
     );
-    let found =
-        finding(Severity::Warning, Fault::NodeTooOld, &format!("node {host}"), what, remedy);
+    let mut severity = Severity::Warning;
+    // Raft needs no session, and taking its vote away could cost the quorum.
+    if node.role == Role::Manager {
+        severity = Severity::Critical;
+        what.push_str("; it can still be elected leader, and would then ignore newer rules");
+        remedy = format!("first demote it: `shoal node demote {name}`; then, {remedy}");
+    }
+    let found = finding(severity, Fault::NodeTooOld, &format!("node {host}"), what, remedy);
     Some(Finding { since: node.down_since, ..found })
 }
 

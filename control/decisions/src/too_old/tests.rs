@@ -156,6 +156,15 @@ fn the_status_names_the_node_and_each_release_to_install() {
 }
 
 #[test]
+fn a_manager_that_is_too_old_is_critical_because_it_can_be_elected() {
+    let mut world = world();
+    world.set_node("n2", |node| node.role = Role::Manager);
+    let found = node_finding(&world.state, &world.state.nodes["n2"]).unwrap();
+    assert_eq!(found.severity, Severity::Critical);
+    assert!(found.remedy.starts_with("first demote it"), "{}", found.remedy);
+}
+
+#[test]
 fn only_changes_that_it_misses_get_a_warning() {
     let world = world();
     let warning = |name: &str| service_warning(&world.state, &world.of(name).id);
