@@ -1,5 +1,5 @@
 //! Errors and log requests of the control API.
-use crate::time::Timestamp;
+use crate::{ErrorCode, ProtocolLevel, ReceivedError, time::Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -28,29 +28,78 @@ pub enum ErrorKind {
     Unknown,
 }
 
-/// Docker's words for a change of an object that has changed since it was read.
-pub const OUT_OF_SEQUENCE: &str = "update out of sequence";
+impl ErrorKind {
+    /// The HTTP status that Docker has for such errors.
+    pub fn status(self) -> u16 {
+        match self {
+            ErrorKind::InvalidArgument | ErrorKind::FailedPrecondition => 400,
+            ErrorKind::Unauthenticated => 401,
+            ErrorKind::PermissionDenied => 403,
+            ErrorKind::NotFound => 404,
+            ErrorKind::AlreadyExists => 409,
+            ErrorKind::Unknown => 500,
+            ErrorKind::Unimplemented => 501,
+            ErrorKind::Unavailable | ErrorKind::Unconfirmed => 503,
+        }
+    }
+}
 
 /// An error with the text for the user. It is Docker's text where Docker has one.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 #[error("{message}")]
+#[serde(from = "SentError", into = "SentError")]
 pub struct ControlError {
-    /// Kind.
+    /// Kind. Other managers reject a kind that they do not know, so new cases get a code instead.
     pub kind: ErrorKind,
+    /// What programs decide by.
+    pub code: ErrorCode,
     /// Names the object, the reason and the remedy.
     pub message: String,
 }
 
 impl ControlError {
-    /// An error of a kind with its text.
+    /// An error of a kind with its text, and with that kind's general code.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> ControlError {
-        ControlError { kind, message: message.into() }
+        ControlError { kind, code: ErrorCode::of_status(kind.status()), message: message.into() }
     }
 
-    /// Whether the object has changed since the caller read it. The managers of releases read only
-    /// the kinds that they know, so this error has none of its own.
+    /// The same error with a specific code.
+    pub fn with_code(self, code: ErrorCode) -> ControlError {
+        ControlError { code, ..self }
+    }
+
+    /// Whether the object has changed since the caller read it.
     pub fn is_out_of_sequence(&self) -> bool {
-        self.kind == ErrorKind::Unknown && self.message.ends_with(OUT_OF_SEQUENCE)
+        self.code == ErrorCode::OutOfSequence
+    }
+}
+
+/// A [`ControlError`] between managers.
+#[derive(Serialize, Deserialize)]
+struct SentError {
+    kind: ErrorKind,
+    /// `None` from 0.6.0, which ignores this field.
+    code: Option<String>,
+    message: String,
+}
+
+impl From<ControlError> for SentError {
+    fn from(ControlError { kind, code, message }: ControlError) -> SentError {
+        SentError { kind, code: Some(code.as_str().to_owned()), message }
+    }
+}
+
+impl From<SentError> for ControlError {
+    fn from(SentError { kind, code, message }: SentError) -> ControlError {
+        let level =
+            if code.is_some() { ProtocolLevel::CURRENT } else { ProtocolLevel::LAST_UNSTATED };
+        let received = ReceivedError {
+            level: Some(level),
+            status: kind.status(),
+            stated_code: code.as_deref(),
+            message: &message,
+        };
+        ControlError { kind, code: received.code(), message }
     }
 }
 
@@ -105,4 +154,31 @@ pub struct LogLine {
     pub line: Vec<u8>,
     /// Labels, environment variables and the tag that the service's log options add to each line.
     pub attributes: BTreeMap<String, String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{from_value, json};
+
+    #[test]
+    fn a_code_reaches_another_manager_beside_the_fields_that_all_releases_read() {
+        let error = ControlError::new(ErrorKind::Unknown, "x").with_code(ErrorCode::OutOfSequence);
+        let sent = json!({ "kind": "Unknown", "code": "out-of-sequence", "message": "x" });
+        assert_eq!(json!(error), sent);
+        assert_eq!(from_value::<ControlError>(sent).unwrap(), error);
+    }
+
+    #[test]
+    fn the_error_of_a_leader_without_codes_gets_its_code() {
+        let message = "rpc error: code = Unknown desc = update out of sequence";
+        let sent = json!({ "kind": "Unknown", "message": message });
+        assert!(from_value::<ControlError>(sent).unwrap().is_out_of_sequence());
+    }
+
+    #[test]
+    fn a_newer_leader_s_code_becomes_that_of_its_kind() {
+        let sent = json!({ "kind": "NotFound", "code": "new", "message": "x" });
+        assert_eq!(from_value::<ControlError>(sent).unwrap().code, ErrorCode::NotFound);
+    }
 }

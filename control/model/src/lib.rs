@@ -25,6 +25,7 @@ mod cron;
 pub mod data;
 mod dependency;
 pub mod engines;
+mod error_code;
 mod failure;
 mod failures;
 mod findings;
@@ -101,14 +102,13 @@ pub use call::ControlCall;
 pub use claims::{AddressHolders, PortKey};
 pub use clients::{ALLOW_CLIENTS, ClientPolicy, ClientPrefix, DENY_CLIENTS, PrefixError};
 pub use comparable::{USER_MAPS, comparable};
-pub use control::{
-    ControlError, ErrorKind, LogLine, LogOptions, LogSelector, OUT_OF_SEQUENCE, Rotations,
-};
+pub use control::{ControlError, ErrorKind, LogLine, LogOptions, LogSelector, Rotations};
 pub use cron::{Times, TimesError};
 pub use dependency::{
     Content, Dependency, DependencyKind, DependencySpec, MAX_CONFIG_SIZE, MAX_SECRET_SIZE, Payload,
     Reference, container_references, file_references, needs, references,
 };
+pub use error_code::{ERROR_HEADER, ErrorCode, ReceivedError};
 pub use failure::{FETCHING_IMAGE, FailureCause, NODE_RESTARTED};
 pub use failures::{FAILURE_WINDOW, Failures, MAX_FAILURES};
 pub use findings::{

@@ -36,10 +36,27 @@ impl ProtocolLevel {
     pub const CURRENT: Self = Self(7);
     /// The level of the previous release, which is the oldest that can share a cluster with this one.
     pub const PREVIOUS: Self = Self(Self::CURRENT.0 - 1);
+    /// The last level that programs did not state.
+    pub(crate) const LAST_UNSTATED: Self = Self(6);
 
     /// The level with this number, as another program has stated it.
     pub const fn new(number: u32) -> Self {
         Self(number)
+    }
+
+    /// The number that a program states.
+    pub const fn number(self) -> u32 {
+        self.0
+    }
+
+    /// A daemon's level, from the values of [`PROTOCOL_HEADER`] and `Server` in its response. `None`
+    /// for Docker's daemon or a proxy.
+    pub fn of_daemon(stated: Option<&str>, server: Option<&str>) -> Option<Self> {
+        if let Some(stated) = stated {
+            return stated.parse().ok().map(Self);
+        }
+        let (minor, _) = server?.strip_prefix("Shoal/0.")?.split_once('.')?;
+        Some(Self(minor.parse::<u32>().ok()?.min(Self::LAST_UNSTATED.0)))
     }
 
     /// Whether a program of this level has the feature.
@@ -86,6 +103,16 @@ mod tests {
         let features = FEATURES.iter().map(|(feature, _)| *feature);
         let obsolete = Vec::from_iter(features.filter(|&f| ProtocolLevel::PREVIOUS.has(f)));
         assert_eq!(obsolete, [], "delete these features and the code for programs without them");
+    }
+
+    #[test]
+    fn a_daemon_that_states_no_level_has_that_of_its_version() {
+        let level = |stated, server| ProtocolLevel::of_daemon(stated, Some(server)).map(|l| l.0);
+        assert_eq!(level(Some("8"), "nginx"), Some(8));
+        assert_eq!(level(None, "Shoal/0.7.0-dev+0f1cbc54 (linux)"), Some(6));
+        assert_eq!(level(None, "Shoal/0.6.0+5c7afdb8 (linux)"), Some(6));
+        assert_eq!(level(None, "Shoal/0.5.0 (linux)"), Some(5));
+        assert_eq!(level(None, "Docker/29.0.0 (linux)"), None);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Parses addresses as users write them: `ADDRESS` or `INTERFACE`, with `:PORT` or without.
 use shoal_links::{HOST_VETH_PEER, HostAddress, Links, is_global_unicast};
-use shoal_model::{ControlError, ErrorKind};
+use shoal_model::{ControlError, ErrorCode, ErrorKind};
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
@@ -202,7 +202,9 @@ async fn all(links: &Links) -> Result<Vec<HostAddress>, ControlError> {
 
 async fn single_address(links: &Links) -> Result<IpAddr, ControlError> {
     let found = links.advertise_address(&EXCLUDED_DEVICES).await;
-    found.map(|a| a.address).map_err(|e| invalid(e.to_string()))
+    found
+        .map(|a| a.address)
+        .map_err(|e| invalid(e.to_string()).with_code(ErrorCode::NoAdvertiseAddress))
 }
 
 async fn interface_address(links: &Links, name: &str, what: &str) -> Result<IpAddr, ControlError> {

@@ -29,7 +29,8 @@ pub(crate) use member::Member;
 use crate::{description::description, presence, record::Record, role, traffic::TrafficReaders};
 use anyhow::Result;
 use errors::{
-    LOCKED, NO_SWARM, PREPARED, WORKER, is_locked, is_wrong_key, not_resumed, unavailable,
+    LOCKED, NO_SWARM, PREPARED, WORKER, is_locked, is_wrong_key, not_a_manager, not_resumed,
+    unavailable,
 };
 use join_task::JoinTask;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -288,10 +289,10 @@ impl Membership {
         let member = self.member().ok_or_else(|| self.absent(NO_SWARM))?;
         member.manager().ok_or_else(|| match member.certificate.borrow().identity().role {
             Role::Manager => match member.start_error().or_else(|| member.join_error()) {
-                Some(reason) => unavailable(&format!("{PREPARED} {reason}")),
-                None => unavailable(PREPARED),
+                Some(reason) => not_a_manager(&format!("{PREPARED} {reason}")),
+                None => not_a_manager(PREPARED),
             },
-            Role::Worker => unavailable(WORKER),
+            Role::Worker => not_a_manager(WORKER),
         })
     }
 
@@ -303,7 +304,7 @@ impl Membership {
         }
         match self.suspended() {
             Some(reason) => unavailable(&not_resumed(&reason)),
-            None => unavailable(otherwise),
+            None => not_a_manager(otherwise),
         }
     }
 

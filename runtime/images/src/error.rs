@@ -38,6 +38,14 @@ pub enum ImageError {
         /// Names the image.
         reason: String,
     },
+    /// The archive leaves out a layer that the store does not have. Nothing of it is stored.
+    #[error("invalid image archive: {what}: {file} is missing from the archive; {REMEDY_COPY}")]
+    LayerMissing {
+        /// Names the layer.
+        what: String,
+        /// Its path in the archive.
+        file: String,
+    },
     /// The archive cannot be loaded. Nothing of it is stored.
     #[error("invalid image archive: {what}: {reason}; {remedy}")]
     Corrupt {

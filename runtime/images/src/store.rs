@@ -582,10 +582,12 @@ fn load_layer(
 ) -> Result<(), ImageError> {
     let what = format!("layer {} ({})", plan.diff_id, plan.file);
     // As with Docker, an archive may leave out the layers that the store has.
-    if archive.locate(&plan.file)?.is_none() && intake.has_layer(&plan.diff_id)?.is_some() {
-        return Ok(());
-    }
-    let path = archive.require(&plan.file, &what)?;
+    let Some(path) = archive.locate(&plan.file)? else {
+        if intake.has_layer(&plan.diff_id)?.is_some() {
+            return Ok(());
+        }
+        return Err(ImageError::LayerMissing { what, file: plan.file.clone() });
+    };
     let open = || File::open(&path).at("open", &path);
     if let Some(want) = &plan.blob {
         let got = HashingReader::new(open()?, u64::MAX, cancel).finish().at("read", &path)?;

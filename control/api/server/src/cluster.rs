@@ -54,7 +54,7 @@ pub trait NodeApis: Send + Sync + 'static {
 }
 
 /// A node's answer in JSON, or why there is none.
-type NodeAnswer = Result<(StatusCode, Value), ApiError>;
+type NodeAnswer = Result<Value, ApiError>;
 
 /// The endpoint.
 #[derive(Clone)]
@@ -158,11 +158,10 @@ impl Cluster {
         let mut failure = None;
         for (node, answer) in nodes.iter().zip(self.ask_all(nodes, &object.inspection).await) {
             match answer {
-                Ok((StatusCode::OK, found)) => {
+                Ok(found) => {
                     matches.entry(Match::of(&object.reference, &found)).or_default().push(node);
                 }
-                Ok((StatusCode::NOT_FOUND, _)) => {}
-                Ok((status, body)) => failure = Some(refusal(status, &body)),
+                Err(error) if error.status == StatusCode::NOT_FOUND => {}
                 Err(error) => failure = Some(error),
             }
         }
@@ -196,24 +195,17 @@ impl Cluster {
         let mut all = Vec::new();
         for (node, answer) in asked.iter().zip(self.ask_all(&asked, &path).await) {
             let error = match answer {
-                Ok((StatusCode::OK, Value::Array(found))) => {
+                Ok(Value::Array(found)) => {
                     all.extend(found.into_iter().map(|container| containers::of(node, container)));
                     continue;
                 }
                 // All nodes refuse an invalid filter.
-                Ok((StatusCode::BAD_REQUEST, body)) => {
-                    return Err(refusal(StatusCode::BAD_REQUEST, &body));
-                }
-                Ok((status, body)) => refusal(status, &body),
+                Err(error) if error.status == StatusCode::BAD_REQUEST => return Err(error),
+                Ok(_) => ApiError::internal("the response is not a list"),
                 Err(error) => error,
             };
             tracing::warn!(node = node.hostname(), %error, "a node's containers are missing from the list");
         }
         Ok(query.finish(all))
     }
-}
-
-/// A refusal of another node.
-fn refusal(status: StatusCode, body: &Value) -> ApiError {
-    ApiError::new(status, body["message"].as_str().unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! Errors of requests: a status and `{"message": …}`.
+//! Errors of requests: a status, a code in a header, and `{"message": …}`.
 use axum::{
     Extension, Json,
     http::StatusCode,
@@ -8,7 +8,7 @@ use serde_json::json;
 use shoal_build::BuildError;
 use shoal_containers::RuntimeError;
 use shoal_images::ImageError;
-use shoal_model::{ControlError, ErrorKind};
+use shoal_model::{ControlError, ERROR_HEADER, ErrorCode};
 use shoal_registry::RegistryError;
 use shoal_standalone::StandaloneError;
 use shoal_volumes::VolumeError;
@@ -18,6 +18,7 @@ use shoal_volumes::VolumeError;
 #[error("{message}")]
 pub struct ApiError {
     pub(crate) status: StatusCode,
+    pub(crate) code: ErrorCode,
     pub(crate) message: String,
 }
 
@@ -26,7 +27,16 @@ pub type Answer = Result<Response, ApiError>;
 
 impl ApiError {
     pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> ApiError {
-        ApiError { status, message: message.into() }
+        ApiError { status, code: ErrorCode::of_status(status.as_u16()), message: message.into() }
+    }
+
+    /// Replaces the general code of the status.
+    pub(crate) fn with_code(self, code: ErrorCode) -> ApiError {
+        ApiError { code, ..self }
+    }
+
+    pub(crate) fn no_such_route() -> ApiError {
+        ApiError::not_found("page not found").with_code(ErrorCode::NoSuchRoute)
     }
 
     /// An error with status 400.
@@ -63,30 +73,26 @@ impl IntoResponse for ApiError {
         }
         let body = Json(json!({ "message": shoal_common::shortened(&self.message) }));
         // The audit log finds the reason of a refusal in the extension.
-        (self.status, Extension(self), body).into_response()
+        (self.status, [(ERROR_HEADER, self.code.as_str())], Extension(self), body).into_response()
     }
 }
 
 impl From<ControlError> for ApiError {
     fn from(e: ControlError) -> ApiError {
-        let status = match e.kind {
-            ErrorKind::InvalidArgument | ErrorKind::FailedPrecondition => StatusCode::BAD_REQUEST,
-            ErrorKind::NotFound => StatusCode::NOT_FOUND,
-            ErrorKind::AlreadyExists => StatusCode::CONFLICT,
-            ErrorKind::Unavailable | ErrorKind::Unconfirmed => StatusCode::SERVICE_UNAVAILABLE,
-            ErrorKind::PermissionDenied => StatusCode::FORBIDDEN,
-            ErrorKind::Unauthenticated => StatusCode::UNAUTHORIZED,
-            ErrorKind::Unimplemented => StatusCode::NOT_IMPLEMENTED,
-            ErrorKind::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        ApiError { status, message: e.message }
+        let status = StatusCode::from_u16(e.kind.status()).expect("each kind has a valid status");
+        ApiError { status, code: e.code, message: e.message }
     }
 }
 
 impl From<ImageError> for ApiError {
     fn from(e: ImageError) -> ApiError {
         let status = match &e {
-            ImageError::NotFound { .. } => StatusCode::NOT_FOUND,
+            ImageError::NotFound { .. } => {
+                return ApiError::not_found(e.to_string()).with_code(ErrorCode::NoSuchImage);
+            }
+            ImageError::LayerMissing { .. } => {
+                return ApiError::bad(e.to_string()).with_code(ErrorCode::LayerMissing);
+            }
             ImageError::Ambiguous { .. }
             | ImageError::InvalidReference { .. }
             | ImageError::Corrupt { .. }
@@ -98,7 +104,7 @@ impl From<ImageError> for ApiError {
             | ImageError::ManyNames { .. } => StatusCode::CONFLICT,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        ApiError { status, message: e.to_string() }
+        ApiError::new(status, e.to_string())
     }
 }
 
@@ -115,7 +121,7 @@ impl From<BuildError> for ApiError {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
         };
-        ApiError { status, message: e.to_string() }
+        ApiError::new(status, e.to_string())
     }
 }
 
@@ -134,7 +140,7 @@ impl From<RegistryError> for ApiError {
             RegistryError::RateLimited { .. } => StatusCode::TOO_MANY_REQUESTS,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        ApiError { status, message: e.to_string() }
+        ApiError::new(status, e.to_string())
     }
 }
 
@@ -164,7 +170,7 @@ impl From<RuntimeError> for ApiError {
             RuntimeError::LogNotKept => StatusCode::NOT_IMPLEMENTED,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        ApiError { status, message: e.client_message() }
+        ApiError::new(status, e.client_message())
     }
 }
 
@@ -195,7 +201,7 @@ impl From<VolumeError> for ApiError {
             | VolumeError::TooMany { .. } => StatusCode::CONFLICT,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        ApiError { status, message: e.to_string() }
+        ApiError::new(status, e.to_string())
     }
 }
 
@@ -208,6 +214,7 @@ impl From<tokio::task::JoinError> for ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_model::ErrorKind;
 
     #[test]
     fn kinds_of_refusals_have_docker_s_status() {

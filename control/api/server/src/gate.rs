@@ -31,7 +31,10 @@ use axum::{
 use futures_util::StreamExt;
 use objects::Execs;
 use record::Record;
-use shoal_model::access::{Permit, TOKEN_PREFIX, Token, TokenRole};
+use shoal_model::{
+    ErrorCode,
+    access::{Permit, TOKEN_PREFIX, Token, TokenRole},
+};
 use shoal_roles::{TokenError, authenticate};
 use std::{
     sync::Arc,
@@ -280,11 +283,12 @@ impl Gate {
             }
             (Some(permit), found) => {
                 let needed = found.map_or(TokenRole::Admin, role).as_str();
-                Err(forbidden(permit, format_args!("{asked} needs the role {needed}")))
+                Err(forbidden(permit, format_args!("{asked} needs the role {needed}"))
+                    .with_code(ErrorCode::RoleRequired))
             }
             (None, found) => {
                 request.headers_mut().remove(NODE_HEADER);
-                found.ok_or_else(|| ApiError::not_found("page not found"))
+                found.ok_or_else(ApiError::no_such_route)
             }
         }
     }

@@ -18,7 +18,9 @@ use crate::{
 };
 use objects::node;
 use parking_lot::{Mutex, MutexGuard};
-use shoal_model::{Availability, Change, ControlError, ErrorKind, Object, Role, State, docker};
+use shoal_model::{
+    Availability, Change, ControlError, ErrorCode, ErrorKind, Object, Role, State, docker,
+};
 use tokio::sync::watch;
 
 /// Docker's error on a node that is in no cluster.
@@ -76,8 +78,8 @@ impl MemorySwarm {
                 inner.settle()?;
                 Ok(inner)
             }
-            (LocalState::Active, false) => Err(ControlError::new(ErrorKind::Unavailable, WORKER)),
-            _ => Err(ControlError::new(ErrorKind::Unavailable, NO_SWARM)),
+            (LocalState::Active, false) => Err(not_a_manager(WORKER)),
+            _ => Err(not_a_manager(NO_SWARM)),
         }
     }
 }
@@ -92,4 +94,8 @@ impl Inner {
         self.versions.send_replace(index);
         Ok(())
     }
+}
+
+fn not_a_manager(message: &str) -> ControlError {
+    ControlError::new(ErrorKind::Unavailable, message).with_code(ErrorCode::NotAManager)
 }

@@ -8,8 +8,11 @@ use axum::{
 use bytes::BytesMut;
 use futures_util::StreamExt;
 use serde::de::DeserializeOwned;
-use shoal_model::gojson::{self, Parsed};
-use std::{collections::BTreeMap, io, time::Duration};
+use shoal_model::{
+    ErrorCode,
+    gojson::{self, Parsed},
+};
+use std::{collections::BTreeMap, error::Error as _, iter::successors, time::Duration};
 use tokio::time::timeout;
 
 /// Maximum JSON body, bytes.
@@ -119,7 +122,7 @@ pub(crate) async fn buffer_json(
 ) -> Body {
     let body = buffer_up_to(max, body).await;
     match type_error(content_type).filter(|_| body.size_hint().exact() != Some(0)) {
-        Some(refusal) => failing(refusal),
+        Some(refusal) => failing(ApiError::bad(refusal)),
         None => body,
     }
 }
@@ -138,7 +141,7 @@ pub(crate) async fn buffer_up_to(max: usize, body: Body) -> Body {
 async fn buffer_within(limit: Duration, max: usize, body: Body) -> Body {
     match timeout(limit, read_all(max, body)).await {
         Ok(body) => body,
-        Err(_) => failing("the request's body was not received in time".to_owned()),
+        Err(_) => failing(ApiError::bad("the request's body was not received in time")),
     }
 }
 
@@ -147,7 +150,7 @@ async fn read_all(max: usize, body: Body) -> Body {
     let (mut kept, mut length) = (BytesMut::new(), 0);
     while let Some(chunk) = chunks.next().await {
         let Ok(chunk) = chunk else {
-            return failing("the request's body is incomplete".to_owned());
+            return failing(ApiError::bad("the request's body is incomplete"));
         };
         length += chunk.len();
         if length > MAX_DISCARD {
@@ -158,7 +161,10 @@ async fn read_all(max: usize, body: Body) -> Body {
         }
     }
     match length > max {
-        true => failing(format!("the request's body is longer than {max} bytes")),
+        true => failing(
+            ApiError::bad(format!("the request's body is longer than {max} bytes"))
+                .with_code(ErrorCode::TooLarge),
+        ),
         false => Body::from(kept.freeze()),
     }
 }
@@ -181,14 +187,18 @@ pub(crate) fn is_json(content_type: &HeaderValue) -> bool {
     kind.trim_ascii().eq_ignore_ascii_case(b"application/json")
 }
 
-fn failing(reason: String) -> Body {
-    Body::from_stream(futures_util::stream::iter([Err::<Bytes, _>(io::Error::other(reason))]))
+fn failing(error: ApiError) -> Body {
+    Body::from_stream(futures_util::stream::iter([Err::<Bytes, _>(error)]))
 }
 
 /// Reads a body, whose length was checked when it was received.
 #[shoal_common::boxed]
 pub async fn bytes(body: Body) -> Result<Bytes, ApiError> {
-    axum::body::to_bytes(body, MAX_WITH_PORTS).await.map_err(|e| ApiError::bad(e.to_string()))
+    axum::body::to_bytes(body, MAX_WITH_PORTS).await.map_err(|error| {
+        let mut causes = successors(error.source(), |&cause| cause.source());
+        let own = causes.find_map(|cause| cause.downcast_ref::<ApiError>());
+        own.cloned().unwrap_or_else(|| ApiError::bad(error.to_string()))
+    })
 }
 
 /// Reads a JSON body as Docker does ([`gojson`]), ignoring unknown keys.
@@ -220,7 +230,7 @@ mod tests {
 
     #[tokio::test]
     async fn half_a_body_fails_after_the_time_limit() {
-        let half = stream::iter([Ok::<_, io::Error>(Bytes::from("{\"Name\":"))]);
+        let half = stream::iter([Ok::<_, std::io::Error>(Bytes::from("{\"Name\":"))]);
         let half = Body::from_stream(half.chain(stream::pending()));
         let given = buffer_within(Duration::from_millis(50), MAX_JSON, half).await;
         let refusal = bytes(given).await.unwrap_err();

@@ -17,6 +17,7 @@ use axum::{
     middleware::{self, Next},
     response::{IntoResponse, Response},
 };
+use shoal_model::{ERROR_HEADER, ErrorCode, PROTOCOL_HEADER, ProtocolLevel};
 use std::sync::Arc;
 
 /// The API of this node, with and without a version in the path.
@@ -99,7 +100,14 @@ async fn respond(
         }
     };
     let mut response = gate.identify(request, identified).await;
+    let status = response.status().as_u16();
     let headers = response.headers_mut();
+    headers.insert(PROTOCOL_HEADER, HeaderValue::from(ProtocolLevel::CURRENT.number()));
+    // The rejections of axum's extractors have no code yet.
+    if status >= 400 {
+        let general = HeaderValue::from_static(ErrorCode::of_status(status).as_str());
+        headers.entry(ERROR_HEADER).or_insert(general);
+    }
     if ctx.ui {
         browser::protect(headers);
     }
@@ -162,7 +170,7 @@ fn with_path(uri: &Uri, path: String) -> Result<Uri, ApiError> {
     };
     let mut parts = uri.clone().into_parts();
     parts.path_and_query =
-        Some(PathAndQuery::try_from(target).map_err(|_| ApiError::not_found("page not found"))?);
+        Some(PathAndQuery::try_from(target).map_err(|_| ApiError::no_such_route())?);
     Uri::from_parts(parts).map_err(|e| ApiError::bad(e.to_string()))
 }
 

@@ -19,7 +19,10 @@ use hyper_util::rt::TokioIo;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use shoal_common::http1;
-use shoal_model::{access::TOKEN_PREFIX, gojson};
+use shoal_model::{
+    ERROR_HEADER, ErrorCode, PROTOCOL_HEADER, ProtocolLevel, ReceivedError, access::TOKEN_PREFIX,
+    gojson,
+};
 
 /// API version of all requests, unless `DOCKER_API_VERSION` has another one.
 const API_VERSION: &str = "1.50";
@@ -167,6 +170,7 @@ impl Client {
             }
             return Ok(response);
         }
+        let headers = response.headers().clone();
         let bytes = read(response).await?;
         let value: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         let message = match value["message"].as_str() {
@@ -174,7 +178,8 @@ impl Client {
             None if bytes.is_empty() => status.to_string(),
             None => String::from_utf8_lossy(&bytes).trim().to_owned(),
         };
-        Err(CliError::Daemon { status: status.as_u16(), message })
+        let code = error_code(status, &headers, &message);
+        Err(CliError::Daemon { status: status.as_u16(), code, message })
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> CliResult<T> {
@@ -307,6 +312,18 @@ impl Client {
         let upgraded = hyper::upgrade::on(response).await;
         Ok(TokioIo::new(upgraded.map_err(|e| CliError::io("unable to upgrade to tcp", e))?))
     }
+}
+
+/// The level of the daemon that has sent these headers. `None` for Docker's daemon or a proxy.
+fn level_in(headers: &HeaderMap) -> Option<ProtocolLevel> {
+    let header = |name| headers.get(name)?.to_str().ok();
+    ProtocolLevel::of_daemon(header(PROTOCOL_HEADER), header("server"))
+}
+
+/// The code of the error in a response.
+pub(crate) fn error_code(status: StatusCode, headers: &HeaderMap, message: &str) -> ErrorCode {
+    let stated_code = headers.get(ERROR_HEADER).and_then(|value| value.to_str().ok());
+    ReceivedError { level: level_in(headers), status: status.as_u16(), stated_code, message }.code()
 }
 
 /// The header for a token, which may come from a file with a BOM, quotes or a line end.

@@ -1,11 +1,12 @@
 //! Errors of commands, with the text that users read.
+use shoal_model::ErrorCode;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
     /// The daemon returned an error.
     #[error("Error response from daemon: {message}")]
-    Daemon { status: u16, message: String },
+    Daemon { status: u16, code: ErrorCode, message: String },
     /// The daemon cannot be reached.
     #[error(
         "Cannot connect to the Shoal daemon at {host}. Is the shoal daemon running? ({reason})"
@@ -71,24 +72,18 @@ impl CliError {
         matches!(self, CliError::Daemon { status: 404, .. })
     }
 
-    /// Whether an object has changed between its reading and its update.
-    pub(crate) fn is_out_of_sequence(&self) -> bool {
-        matches!(self, CliError::Daemon { message, .. } if message.ends_with("update out of sequence"))
+    /// Whether this is an error of the daemon with that code.
+    pub(crate) fn is(&self, wanted: ErrorCode) -> bool {
+        matches!(self, CliError::Daemon { code, .. } if *code == wanted)
     }
 
     /// Adds the option that helps if the daemon could not choose an address to advertise, as
     /// Docker's client does.
     pub(crate) fn with_advertise_option(self) -> CliError {
-        let undecided = [
-            "could not choose an IP address to advertise",
-            "could not find the system's IP address",
-        ];
         match self {
-            CliError::Daemon { status, message }
-                if undecided.iter().any(|text| message.contains(text)) =>
-            {
+            CliError::Daemon { status, code: code @ ErrorCode::NoAdvertiseAddress, message } => {
                 let message = format!("{message} - specify one with --advertise-addr");
-                CliError::Daemon { status, message }
+                CliError::Daemon { status, code, message }
             }
             other => other,
         }

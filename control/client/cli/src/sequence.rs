@@ -1,6 +1,7 @@
 //! Updates of objects that may change between their reading and their update.
 
 use crate::error::CliResult;
+use shoal_model::ErrorCode;
 
 /// How often an update is tried if its object changes meanwhile.
 const UPDATE_TRIES: usize = 5;
@@ -13,7 +14,7 @@ where
 {
     for _ in 1..UPDATE_TRIES {
         match update().await {
-            Err(error) if error.is_out_of_sequence() => {}
+            Err(error) if error.is(ErrorCode::OutOfSequence) => {}
             done => return done,
         }
     }
@@ -27,11 +28,11 @@ mod tests {
     use std::cell::Cell;
 
     /// Whether an update succeeds that is refused so many times, and how often it is tried.
-    async fn refused(times: usize, message: &str) -> (bool, usize) {
+    async fn refused(times: usize, code: ErrorCode) -> (bool, usize) {
         let tries = Cell::new(0);
         let update = || async {
             tries.set(tries.get() + 1);
-            let refusal = CliError::Daemon { status: 500, message: message.to_owned() };
+            let refusal = CliError::Daemon { status: 500, code, message: String::new() };
             if tries.get() > times { Ok(()) } else { Err(refusal) }
         };
         (in_sequence(update).await.is_ok(), tries.get())
@@ -39,9 +40,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_an_update_out_of_sequence_is_repeated_and_not_for_ever() {
-        let changed = "rpc error: code = Unknown desc = update out of sequence";
+        let changed = ErrorCode::OutOfSequence;
         assert_eq!(refused(2, changed).await, (true, 3));
         assert_eq!(refused(100, changed).await, (false, UPDATE_TRIES));
-        assert_eq!(refused(1, "no such node").await, (false, 1));
+        assert_eq!(refused(1, ErrorCode::Internal).await, (false, 1));
     }
 }

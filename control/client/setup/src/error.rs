@@ -140,6 +140,8 @@ pub enum Problem {
     DaemonDown(String),
     #[error("{0}")]
     Api(String),
+    #[error("{0}. Choose an interface with --advertise-addr.")]
+    NoAdvertiseAddress(String),
     #[error("the host check failed. Fix these problems, or add --ignore-findings:\n{0}")]
     Findings(String),
     #[error(

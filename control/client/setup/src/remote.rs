@@ -14,6 +14,7 @@ use login::{Account, Login};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use shell::Shell;
+use shoal_model::ErrorCode;
 use std::{cell::Cell, time::Duration};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -178,10 +179,12 @@ impl Remote {
                 return Err(daemon.close().await);
             };
             self.daemon.set(Some(daemon));
-            if response.is_success {
-                return Ok(response.body);
+            let message = text(&response.body, "/message").to_owned();
+            match response.error {
+                None => Ok(response.body),
+                Some(ErrorCode::NoAdvertiseAddress) => Err(Problem::NoAdvertiseAddress(message)),
+                Some(_) => Err(Problem::Api(message)),
             }
-            Err(Problem::Api(text(&response.body, "/message").to_owned()))
         };
         self.limit(&format!("request {path}"), Box::pin(work)).await
     }

@@ -1,5 +1,5 @@
 //! Errors of the control API, with Docker's texts.
-use shoal_model::{ApplyError, ControlError, ErrorKind, ObjectKind};
+use shoal_model::{ApplyError, ControlError, ErrorCode, ErrorKind, ObjectKind};
 
 /// An error in the form that SwarmKit's errors have in Docker: `rpc error: code = … desc = …`.
 pub fn refuse(kind: ErrorKind, text: impl std::fmt::Display) -> ControlError {
@@ -31,7 +31,7 @@ pub fn not_found(kind: ObjectKind, id: &str) -> ControlError {
 
 /// The object has changed since the user read it.
 pub fn out_of_sequence() -> ControlError {
-    refuse(ErrorKind::Unknown, shoal_model::OUT_OF_SEQUENCE)
+    refuse(ErrorKind::Unknown, "update out of sequence").with_code(ErrorCode::OutOfSequence)
 }
 
 /// The error for changes that the state has rejected.

@@ -4,7 +4,7 @@ pub(crate) use shoal_decisions::calls::{invalid, not_found, out_of_sequence, ref
 
 use shoal_decisions::calls::apply_error;
 use shoal_identity::IdentityError;
-use shoal_model::{ControlError, ErrorKind};
+use shoal_model::{ControlError, ErrorCode, ErrorKind};
 use shoal_store::{BackupError, KeyError, StoreError};
 use std::{io::ErrorKind as ErrorKindOfIo, net::SocketAddr};
 use tonic::{Code, Status};
@@ -206,7 +206,10 @@ pub(crate) fn refused_by(status: &Status) -> ControlError {
         Code::AlreadyExists => ErrorKind::AlreadyExists,
         Code::Unavailable | Code::ResourceExhausted => ErrorKind::Unavailable,
         Code::Aborted => ErrorKind::Unconfirmed,
-        Code::Unimplemented => ErrorKind::Unimplemented,
+        Code::Unimplemented => {
+            let error = ControlError::new(ErrorKind::Unimplemented, status.message());
+            return error.with_code(ErrorCode::LeaderLacksCall);
+        }
         Code::PermissionDenied | Code::Unauthenticated => ErrorKind::PermissionDenied,
         _ => ErrorKind::Unknown,
     };

@@ -2,7 +2,7 @@
 
 use shoal_identity::IdentityError;
 use shoal_manager::ManagerError;
-use shoal_model::{ControlError, ErrorKind};
+use shoal_model::{ControlError, ErrorCode, ErrorKind};
 
 pub(super) const NO_SWARM: &str = "\
      This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to \
@@ -53,6 +53,10 @@ pub(super) fn still_joining(reason: &str) -> ControlError {
 
 pub(super) fn unavailable(message: &str) -> ControlError {
     ControlError::new(ErrorKind::Unavailable, message)
+}
+
+pub(super) fn not_a_manager(message: &str) -> ControlError {
+    unavailable(message).with_code(ErrorCode::NotAManager)
 }
 
 pub(super) fn unknown(error: anyhow::Error) -> ControlError {

@@ -2,7 +2,9 @@
 
 use super::{
     Member, Membership,
-    errors::{MEMBER_ALREADY, NO_MEMBER, WORKER, still_joining, unavailable, unknown},
+    errors::{
+        MEMBER_ALREADY, NO_MEMBER, WORKER, not_a_manager, still_joining, unavailable, unknown,
+    },
     join_state::JoinState,
     join_task::{JoinRequest, JoinTask},
 };
@@ -91,7 +93,7 @@ impl Membership {
     ) -> Result<String, ControlError> {
         let certificate = NodeCertificate::clone(&member.certificate.borrow());
         if certificate.identity().role != Role::Manager {
-            return Err(unavailable(WORKER));
+            return Err(not_a_manager(WORKER));
         }
         let record = &member.record;
         if let Some(asked) = request.advertise_addr.filter(|addr| !addr.is_empty()) {
@@ -233,7 +235,7 @@ impl Membership {
 
     /// Waits for the session with the leader. Docker, too, answers only then.
     async fn wait_until_connected(&self) -> Result<(), ControlError> {
-        let member = self.member().ok_or_else(|| unavailable(NO_MEMBER))?;
+        let member = self.member().ok_or_else(|| not_a_manager(NO_MEMBER))?;
         let connected = member.agent.connected(CONNECT_TIMEOUT).await;
         connected.map_err(|error| still_joining(&format!("{error:#}")))
     }

@@ -1,7 +1,7 @@
 //! The API's connections to the APIs of the cluster's other nodes.
 use super::{
     Membership,
-    errors::{NO_SWARM, unavailable, unknown},
+    errors::{NO_SWARM, not_a_manager, unavailable, unknown},
 };
 use shoal_api::NodeApis;
 use shoal_common::boxed;
@@ -26,7 +26,7 @@ impl Membership {
         node: &Node,
         traffic: Traffic,
     ) -> Result<DuplexStream, ControlError> {
-        let member = self.member().ok_or_else(|| unavailable(NO_SWARM))?;
+        let member = self.member().ok_or_else(|| not_a_manager(NO_SWARM))?;
         let addr = node.description.as_ref().and_then(|description| description.control_addr);
         let addr = addr.ok_or_else(|| unavailable("it has not reported an address for that"))?;
         let certificate = member.certificate.borrow().clone();

@@ -1,6 +1,6 @@
 //! The load balancers of all nodes: each has counters and flows of its own, and a connection is in
 //! those of one node only. `top`, `flows` and the web page ask for all of them.
-use super::{Cluster, NODE_HEADER, flows::FLOWS, refusal};
+use super::{Cluster, NODE_HEADER, flows::FLOWS};
 use crate::{
     api_version::split,
     error::{Answer, ApiError},
@@ -10,7 +10,6 @@ use crate::{
 use axum::{
     Json, Router,
     extract::{FromRequestParts, Request},
-    http::StatusCode,
     response::IntoResponse,
 };
 use futures_util::future::join_all;
@@ -70,11 +69,10 @@ impl Cluster {
         let (mut all, mut failure) = (Vec::new(), None);
         for (node, answer) in nodes.iter().zip(self.ask_all(&nodes, BALANCER).await) {
             let error = match answer {
-                Ok((StatusCode::OK, state)) => {
+                Ok(state) => {
                     all.push(state);
                     continue;
                 }
-                Ok((status, body)) => refusal(status, &body),
                 Err(error) => error,
             };
             tracing::debug!(node = node.hostname(), %error, "a node's load balancer is missing");
@@ -111,10 +109,7 @@ impl Cluster {
         let round_trip = node.description.as_ref().map_or(0, |said| said.round_trip_ms);
         let round_trip = Duration::from_millis(round_trip.min(MAX_ROUND_TRIP_MS).into());
         match timeout(SHORT_WAIT + round_trip * ROUND_TRIPS, self.ask(node, path)).await {
-            Ok(Ok((StatusCode::OK, state))) => Ok(state),
-            Ok(Ok((StatusCode::NOT_FOUND, _))) => Err("it runs an earlier version".to_owned()),
-            Ok(Ok((status, body))) => Err(refusal(status, &body).message),
-            Ok(Err(ApiError { message, .. })) => Err(message),
+            Ok(answer) => answer.map_err(|error| error.message),
             Err(_) => Err("it has not responded in time".to_owned()),
         }
     }

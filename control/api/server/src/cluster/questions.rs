@@ -1,5 +1,5 @@
 //! What handlers of a manager ask other nodes.
-use super::{Cluster, refusal};
+use super::{Cluster, forward::refusal};
 use crate::{error::ApiError, params};
 use axum::{
     body::Body,
@@ -19,7 +19,7 @@ impl Cluster {
         let nodes = self.nodes()?;
         let node = nodes.iter().find(|node| node.hostname() == hostname);
         let node = node.ok_or_else(|| ApiError::not_found(format!("no ready node {hostname}")))?;
-        self.get(node, path).await
+        self.ask(node, path).await
     }
 
     /// Whether a service has tasks, and all of them run the image with this name. False if a node
@@ -43,9 +43,9 @@ impl Cluster {
         let own = spawn_blocking(move || own.resolve(&name).ok().map(|i| i.id)).await;
         let own = &own.ok().flatten();
         let runs = join_all(on.iter().map(|node| async move {
-            let there = self.get(node, inspect).await.unwrap_or_default();
+            let there = self.ask(node, inspect).await.unwrap_or_default();
             let id = there["Id"].as_str().or(own.as_deref())?;
-            let containers = self.get(node, list).await.ok()?;
+            let containers = self.ask(node, list).await.ok()?;
             containers.as_array()?.iter().all(|one| one["ImageID"] == id).then_some(())
         }));
         !on.is_empty() && runs.await.iter().all(Option::is_some)
@@ -59,7 +59,7 @@ impl Cluster {
                 let text = format!("node {} is down", node.hostname());
                 return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
             }
-            self.get(node, path).await
+            self.ask(node, path).await
         });
         join_all(answers).await
     }
@@ -70,15 +70,9 @@ impl Cluster {
             let request = Request::post(path)
                 .body(Body::empty())
                 .map_err(|e| ApiError::bad(e.to_string()))?;
-            let response = self.forward(node, request).await?;
-            let (status, body) = (
-                response.status(),
-                params::bytes(params::buffer(response.into_body()).await).await?,
-            );
-            match status.is_success() {
-                true => Ok(()),
-                false => Err(refusal(status, &serde_json::from_slice(&body).unwrap_or_default())),
-            }
+            let (head, body) = self.forward(node, request).await?.into_parts();
+            let body = params::bytes(params::buffer(body).await).await?;
+            if head.status.is_success() { Ok(()) } else { Err(refusal(&head, &body)) }
         });
         join_all(posts).await
     }
@@ -113,21 +107,13 @@ impl Cluster {
             return Err(unavailable("is down"));
         }
         let exchange = async {
-            let response = self.forward(node, request).await?;
-            let status = response.status();
-            let body = params::bytes(response.into_body()).await?;
-            if !status.is_success() {
-                return Err(refusal(status, &serde_json::from_slice(&body).unwrap_or_default()));
+            let (head, body) = self.forward(node, request).await?.into_parts();
+            let body = params::bytes(body).await?;
+            if !head.status.is_success() {
+                return Err(refusal(&head, &body));
             }
             Ok(body)
         };
         tokio::time::timeout(limit, exchange).await.map_err(|_| unavailable("does not respond"))?
-    }
-
-    async fn get(&self, node: &Node, path: &str) -> Result<Value, ApiError> {
-        match self.ask(node, path).await? {
-            (StatusCode::OK, answer) => Ok(answer),
-            (status, body) => Err(refusal(status, &body)),
-        }
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn routes() -> Router<ApiContext> {
 
 async fn of_all(cluster: Option<Extension<Cluster>>, Path(what): Path<String>) -> Answer {
     if !ASKED_OF_ALL.contains(&what.as_str()) {
-        return Err(ApiError::not_found("page not found"));
+        return Err(ApiError::no_such_route());
     }
     let cluster = cluster.ok_or_else(|| ApiError::unsupported("asking other nodes here is"))?;
     let (nodes, missing) = cluster.all_in_time(&format!("/shoal/{what}")).await?;

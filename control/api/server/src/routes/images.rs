@@ -40,8 +40,8 @@ use filter::ImageFilter;
 use serde_json::{Value, json};
 use shoal_common::spawn_blocking;
 use shoal_images::{Cancel, Export, Image, ImageStore, LoadedImage, Reference, Removed};
-use shoal_model::Timestamp;
 use shoal_model::binds::FilesImage;
+use shoal_model::{ERROR_HEADER, Timestamp};
 use shoal_registry::{Platform, PushRequest, Pusher};
 use shoal_roles::Scope;
 use uploads::Uploads;
@@ -188,7 +188,10 @@ async fn load(
         Ok(loaded) => loaded,
         Err(refusal) if refusal.status == StatusCode::FORBIDDEN => return Err(refusal),
         // As in Docker, the status is 200 and the message says why. Clients look for it there.
-        Err(error) => return Ok(progress::lines(&[progress::failure(&error)])),
+        Err(error) => {
+            let code = [(ERROR_HEADER, error.code.as_str())];
+            return Ok((code, progress::lines(&[progress::failure(&error)])).into_response());
+        }
     };
     let mut lines = Vec::new();
     for image in loaded {
@@ -245,7 +248,7 @@ async fn one(
         ("GET", Some((name, "get"))) => save(&ctx, vec![name.to_owned()], &params).await,
         ("POST", Some((name, "push"))) => push(&ctx, name, &params, &headers).await,
         ("DELETE", _) => remove(&ctx, rest, &params).await,
-        _ => Err(ApiError::not_found("page not found")),
+        _ => Err(ApiError::no_such_route()),
     }
 }
 

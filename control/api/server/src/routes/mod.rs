@@ -114,7 +114,7 @@ pub(crate) fn all(features: Vec<FeatureRoute>) -> Router<ApiContext> {
 }
 
 async fn page_not_found() -> ApiError {
-    ApiError::not_found("page not found")
+    ApiError::no_such_route()
 }
 
 /// A response with status 200 and a JSON body.

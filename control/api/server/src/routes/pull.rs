@@ -21,7 +21,7 @@ use axum::{
 };
 use serde_json::{Value, json};
 use shoal_images::{Image, ImageError, Reference};
-use shoal_model::docker;
+use shoal_model::{ErrorCode, docker};
 use shoal_registry::{Platform, PullRequest};
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ async fn distribution(
     headers: HeaderMap,
 ) -> Answer {
     let Some(name) = rest.strip_suffix("/json") else {
-        return Err(ApiError::not_found("page not found"));
+        return Err(ApiError::no_such_route());
     };
     let image = Reference::parse(name)?;
     if let Some(loaded) = loaded(&ctx, &image).await? {
@@ -79,6 +79,7 @@ async fn distribution(
             ApiError::not_found(format!(
                 "no manifest digest is known for {name}: it was loaded from an archive without one"
             ))
+            .with_code(ErrorCode::NoImageDigest)
         })?;
         let platform = platform(&Platform::of_image(&loaded.config_json));
         return Ok(ok(json!({ "Descriptor": { "digest": digest }, "Platforms": [platform] })));

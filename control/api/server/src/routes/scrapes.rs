@@ -125,10 +125,7 @@ async fn fetch(cluster: &Cluster, node: &Node, path: &str, headers: &HeaderMap) 
         }
         let body = to_bytes(response.into_body(), MAX_ERROR_BYTES).await.unwrap_or_default();
         let error: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let reason = match error["message"].as_str() {
-            Some("page not found") => "the node runs an earlier version; upgrade it",
-            message => message.unwrap_or("the node's response is invalid"),
-        };
+        let reason = error["message"].as_str().unwrap_or("the node's response is invalid");
         Err(unavailable(node, reason))
     };
     timeout(TIME_LIMIT, exchange)

@@ -15,13 +15,13 @@ use images::Draft;
 use serde_json::json;
 use shoal_decisions::{Allocator, TableBudget, protection::Omission};
 use shoal_model::{
-    ControlCall, DependencyKind, RegistryAuth, State, docker,
+    ControlCall, DependencyKind, ErrorCode, RegistryAuth, State, docker,
     previews::{Deployment, Preview},
 };
 use shoal_network::Prediction;
 use tokio::{sync::Mutex, task::spawn_blocking};
 
-/// Begins the error for a deployment with problems. Clients tell it by that from a failed check.
+/// Begins the error for a deployment with problems. Clients of 0.6.0 look for it.
 const REJECTED: &str = "the stack cannot be deployed:";
 /// Objects in one request. A larger deployment is not checked in advance.
 const MAX_OBJECTS: usize = 2_000;
@@ -45,7 +45,8 @@ async fn check(
     let Deployment { secrets, configs, removed, networks, services, .. } = &deployment;
     if secrets.len() + configs.len() + removed.len() + networks.len() + services.len() > MAX_OBJECTS
     {
-        return Err(ApiError::bad(format!("a check takes at most {MAX_OBJECTS} objects")));
+        return Err(ApiError::bad(format!("a check takes at most {MAX_OBJECTS} objects"))
+            .with_code(ErrorCode::TooLarge));
     }
     ctx.swarm.catch_up().await?;
     let turn = ONE_COPY.lock().await;
@@ -135,7 +136,7 @@ impl Rehearsal {
 
     fn attempt(&mut self, what: &str, change: impl FnOnce(&mut Self) -> Result<(), ApiError>) {
         if self.problems.len() < MAX_PROBLEMS
-            && let Err(ApiError { status, message }) = change(self)
+            && let Err(ApiError { status, message, .. }) = change(self)
         {
             tracing::debug!(what, %status, "a deployment's change would be rejected");
             let without_code =
@@ -148,7 +149,8 @@ impl Rehearsal {
     fn verdict(&self) -> Result<(), ApiError> {
         let Some(first) = self.problems.first() else { return Ok(()) };
         let lines = String::from_iter(self.problems.iter().flat_map(|it| ["\n  ", &it.message]));
-        Err(ApiError::new(first.status, format!("{REJECTED}{lines}")))
+        Err(ApiError::new(first.status, format!("{REJECTED}{lines}"))
+            .with_code(ErrorCode::StackRejected))
     }
 
     fn call(&mut self, call: ControlCall) -> Result<(), ApiError> {

@@ -55,7 +55,7 @@ pub(super) fn routes() -> Router<ApiContext> {
 }
 
 async fn file(State(ctx): State<ApiContext>, uri: Uri) -> Answer {
-    let missing = || ApiError::not_found("page not found");
+    let missing = ApiError::no_such_route;
     let name = match uri.path().strip_prefix("/ui/") {
         _ if !ctx.ui => return Err(missing()),
         // Relative, as a proxy may serve the API below another path.

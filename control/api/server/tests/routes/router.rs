@@ -12,6 +12,27 @@ use std::{thread, time::Duration};
 use tower::ServiceExt;
 
 #[test]
+fn an_error_has_a_specific_code_or_that_of_its_status() {
+    let outsider = Fixture::new(MemorySwarm::new());
+    assert_eq!(outsider.get("/nodes").headers["shoal-error"], "not-a-manager");
+    let f = Fixture::new(MemorySwarm::three_nodes());
+    for (path, code) in [
+        ("/nowhere", "no-such-route"),
+        ("/images/none/json", "no-such-image"),
+        ("/services/none", "not-found"),
+        ("/v1.23/version", "bad-request"),
+        ("/services/%ff", "bad-request"),
+    ] {
+        assert_eq!(f.get(path).headers["shoal-error"], code, "{path}");
+    }
+    let long = f.post("/shoal/log-level", json!({ "Filter": "x".repeat(5 << 20) }));
+    assert_eq!(long.headers["shoal-error"], "too-large", "{}", long.text);
+    let spec = json!({ "TaskTemplate": { "Networks": [{ "Target": "none" }] }, "Name": "web" });
+    let check = f.post("/shoal/services/check", json!({ "Services": [spec] }));
+    assert_eq!(check.headers["shoal-error"], "stack-rejected", "{}", check.text);
+}
+
+#[test]
 fn every_response_has_the_api_version_also_errors_and_unknown_pages() {
     let f = Fixture::new(MemorySwarm::new());
     for (path, status) in [
@@ -26,6 +47,8 @@ fn every_response_has_the_api_version_also_errors_and_unknown_pages() {
     ] {
         let answer = f.get(path);
         assert_eq!(answer.status, status, "{path}: {}", answer.text);
+        assert_eq!(answer.headers["shoal-protocol"], "7", "{path}");
+        assert_eq!(answer.headers.contains_key("shoal-error"), status >= 400, "{path}");
         for header in ["api-version", "ostype", "server", "docker-experimental"] {
             assert!(answer.headers.contains_key(header), "{path} has no {header}");
         }
@@ -145,6 +168,7 @@ fn a_service_is_read_back_with_its_replicas_and_an_update_that_changes_nothing_k
         f.post(&format!("/services/web/update?version={version}"), service["Spec"].clone());
     assert_eq!(answer.status, 500);
     assert_eq!(answer.message(), "rpc error: code = Unknown desc = update out of sequence");
+    assert_eq!(answer.headers["shoal-error"], "out-of-sequence");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::{
     table::Table,
     text::{escape, pretty, size, task_name},
 };
-use shoal_model::{BackendState, BalancedService, BalancedTask, FlowTrace};
+use shoal_model::{BackendState, BalancedService, BalancedTask, ErrorCode, FlowTrace};
 
 pub(crate) async fn run(client: &Client, command: LbCommand) -> CliResult<()> {
     match command {
@@ -66,12 +66,10 @@ async fn inspect(
 /// Explains the error of a daemon that does not have a route of this command.
 pub(crate) fn supported<T>(answer: CliResult<T>) -> CliResult<T> {
     match answer {
-        Err(CliError::Daemon { status: 404, message }) if message == "page not found" => {
-            Err(CliError::usage(
-                "the daemon does not support this command: it is Docker's or an older Shoal; \
+        Err(error) if error.is(ErrorCode::NoSuchRoute) => Err(CliError::usage(
+            "the daemon does not support this command: it is Docker's or an older Shoal; \
                  upgrade it, or choose another with --host",
-            ))
-        }
+        )),
         other => other,
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     text::{at, list},
 };
 use serde_json::{Value, json};
-use shoal_model::{docker::Platform, gojson};
+use shoal_model::{ErrorCode, docker::Platform, gojson};
 use shoal_stack_plan::{Lookup, pin};
 
 /// Gives the image of a specification a tag, and with `resolve` also its digest and platforms. If the
@@ -47,9 +47,7 @@ pub(super) async fn look_up(client: &Client, given: &str, login: Option<&str>) -
             digest: found["Descriptor"]["digest"].as_str().map(str::to_owned),
             platforms: list(&found, "/Platforms").iter().map(platform).collect(),
         },
-        Err(CliError::Daemon { message, .. }) if message.contains("loaded from an archive") => {
-            Lookup::Loaded
-        }
+        Err(error) if error.is(ErrorCode::NoImageDigest) => Lookup::Loaded,
         Err(CliError::Daemon { message, .. }) => Lookup::Failed(message),
         Err(other) => Lookup::Failed(other.to_string()),
     })

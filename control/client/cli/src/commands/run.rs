@@ -69,7 +69,7 @@ pub(crate) async fn run(client: &Client, run: Run) -> CliResult<u8> {
 }
 
 /// Docker's exit codes: 127 for a command that does not exist, 126 for one that cannot be run, 125
-/// for all else.
+/// for all else. Docker's client finds these words in any error, so no code can replace them.
 fn failed(error: CliError) -> CliError {
     let text = error.to_string();
     let has = |words: &[&str]| words.iter().any(|words| text.contains(words));
@@ -97,7 +97,11 @@ mod tests {
             ("exec: \"/x\": permission denied", 126),
             ("invalid name", 125),
         ] {
-            let error = failed(CliError::Daemon { status: 400, message: message.to_owned() });
+            let error = failed(CliError::Daemon {
+                status: 400,
+                code: shoal_model::ErrorCode::BadRequest,
+                message: message.to_owned(),
+            });
             assert_eq!(error.code(), code, "{message}");
             let text = error.to_string();
             assert!(text.starts_with("shoal: Error response from daemon: "), "{text}");

@@ -1,4 +1,5 @@
 //! `volume convert`.
+use super::balancer::supported;
 use crate::{
     args::VolumeConvert,
     client::Client,
@@ -12,13 +13,8 @@ pub(crate) async fn run(client: &Client, asked: VolumeConvert) -> CliResult<()> 
         volume: DataId::from(asked.volume),
         node: asked.node.map(NodeId),
     };
-    let response = client.post_json("/shoal/volume-conversions", &request).await;
-    let Converted { node, services, replaced, was_finished } = match response {
-        Err(error) if error.is_not_found() && error.to_string().contains("page not found") => {
-            return Err(CliError::usage("this manager cannot convert data: upgrade it first"));
-        }
-        response => response?,
-    };
+    let Converted { node, services, replaced, was_finished } =
+        supported(client.post_json("/shoal/volume-conversions", &request).await)?;
     let ConvertRequest { source, volume, .. } = &request;
     if was_finished {
         println!(

@@ -1,12 +1,13 @@
 //! A connection to a host's API. Join tokens and unlock keys travel only in its bodies, so they
 //! appear in no command line.
 use super::login::{Account, Login};
-use crate::Problem;
+use crate::{Problem, plan::text};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, client::conn::http1::SendRequest, header};
 use serde_json::Value;
 use shoal_common::http1;
+use shoal_model::{ERROR_HEADER, ErrorCode, PROTOCOL_HEADER, ProtocolLevel, ReceivedError};
 use std::error::Error;
 
 /// A larger response fails.
@@ -18,7 +19,8 @@ pub(super) struct Daemon {
 }
 
 pub(super) struct Response {
-    pub(super) is_success: bool,
+    /// `None` if the request has succeeded.
+    pub(super) error: Option<ErrorCode>,
     pub(super) body: Value,
 }
 
@@ -50,11 +52,19 @@ impl Daemon {
             .body(Full::new(Bytes::from(body.map(Value::to_string).unwrap_or_default())))?;
         self.sender.ready().await?;
         let response = self.sender.send_request(request).await?;
-        let is_success = response.status().is_success();
-        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES);
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES);
         let bytes = body.collect().await?.to_bytes();
         let body = if bytes.is_empty() { Value::Null } else { serde_json::from_slice(&bytes)? };
-        Ok(Response { is_success, body })
+        let header = |name| head.headers.get(name)?.to_str().ok();
+        let received = ReceivedError {
+            level: ProtocolLevel::of_daemon(header(PROTOCOL_HEADER), header("server")),
+            status: head.status.as_u16(),
+            stated_code: header(ERROR_HEADER),
+            message: text(&body, "/message"),
+        };
+        let error = if head.status.is_success() { None } else { Some(received.code()) };
+        Ok(Response { error, body })
     }
 
     /// Explains why the connection has failed.

@@ -107,7 +107,7 @@ async fn join_request(manager: &dyn Api, role: Role, addresses: &Value) -> Resul
 async fn check(options: &Options, host: &Remote, request: &Value) -> Result<(), Problem> {
     let mut findings = Vec::new();
     for _ in 0..CHECK_ATTEMPTS {
-        let status = host.post("/shoal/host-check", request).await.map_err(with_address_hint)?;
+        let status = host.post("/shoal/host-check", request).await?;
         findings = parse_findings(status)?;
         if findings.iter().all(|finding| finding.fault != Fault::ManagersUnreachable) {
             break;
@@ -123,13 +123,4 @@ async fn check(options: &Options, host: &Remote, request: &Value) -> Result<(), 
         }
     }
     if critical.is_empty() { Ok(()) } else { Err(Problem::Findings(critical.join("\n"))) }
-}
-
-fn with_address_hint(problem: Problem) -> Problem {
-    match problem {
-        Problem::Api(message) if message.contains("IP address") => {
-            Problem::Api(format!("{message}. Choose an interface with --advertise-addr."))
-        }
-        other => other,
-    }
 }

@@ -237,7 +237,7 @@ fn check_against_others(
 fn check_rollback(state: &State, service: &Service) -> Result<(), ControlError> {
     let networks = resolved(state, service.spec.clone()).map_err(|error| invalid(error.message));
     let checked = networks.and_then(|spec| check_against_others(state, Some(&service.id), &spec));
-    checked.map_err(|ControlError { kind, message }| {
+    checked.map_err(|ControlError { kind, message, .. }| {
         let name = service.name();
         let remedy = "change it with `service update` instead";
         ControlError::new(

@@ -1,6 +1,6 @@
 //! Whether new settings can work on the cluster's nodes, and with its secrets.
 use super::{Http, findings::finding, stored};
-use shoal_model::{ControlError, ErrorKind, Fault, Finding, Severity, State};
+use shoal_model::{ControlError, ErrorCode, ErrorKind, Fault, Finding, Severity, State};
 use shoal_proxy_certificates::{Cluster, check_resolver, default_entry};
 use shoal_routes::{Challenge, Settings};
 
@@ -18,7 +18,8 @@ impl Http {
         for (name, resolver) in &settings.resolvers {
             if before.resolvers.get(name) != Some(resolver) {
                 check_resolver(resolver, &|secret| self.secret(secret), is_preview)
-                    .map_err(|why| unmet(format!("resolver {name} cannot order: {why}")))?;
+                    .map_err(|why| unmet(format!("resolver {name} cannot order: {why}")))
+                    .map_err(|error| error.with_code(ErrorCode::ResolverUnfit))?;
             }
         }
         let Some(name) = &settings.default_certificate else { return Ok(()) };

@@ -10,8 +10,6 @@ use std::collections::BTreeMap;
 
 /// Services whose nodes are asked at the same time.
 const PARALLEL_QUESTIONS: usize = 8;
-/// Part of the error with which a leader rejects a call that its version lacks.
-const UNKNOWN_CALL: &str = "does not know the call";
 
 /// A preview that comes from the state alone.
 #[derive(Default)]
@@ -49,16 +47,8 @@ async fn loaded_images(
         name: draft.image.clone(),
         running: draft.preview.running_image.clone(),
     }));
-    match ctx.swarm.call(ControlCall::FindLoadedImages(images)).await {
-        Ok(ids) => {
-            serde_json::from_str(&ids).map_err(|error| ApiError::internal(error.to_string()))
-        }
-        Err(error) if error.message.contains(UNKNOWN_CALL) => {
-            tracing::debug!(%error, "the leader is too old to name loaded images");
-            Ok(vec![None; drafts.len()])
-        }
-        Err(error) => Err(error.into()),
-    }
+    let ids = ctx.swarm.call(ControlCall::FindLoadedImages(images)).await?;
+    serde_json::from_str(&ids).map_err(|error| ApiError::internal(error.to_string()))
 }
 
 impl Draft {

@@ -9,6 +9,7 @@ use crate::{
 };
 use serde_json::Value;
 use shoal_model::{
+    ErrorCode,
     backups::{Enable, Job, Part, RestoreRequest, volume_and_service},
     copies::{CopyKind, ListedCopy},
 };
@@ -148,7 +149,7 @@ async fn inherit_labels(client: &Client, id: &str, former: &Value) -> CliResult<
         }
         let path = format!("/nodes/{id}/update?version={}", number(&node, "/Version/Index"));
         match client.post(&path, &node["Spec"]).await {
-            Err(error) if error.is_out_of_sequence() => sleep(POLL_INTERVAL).await,
+            Err(error) if error.is(ErrorCode::OutOfSequence) => sleep(POLL_INTERVAL).await,
             other => return other.map(drop),
         }
     }

@@ -1,7 +1,7 @@
 //! Uploads the layers that the daemon lacks, and continues after an outage.
 use super::saved::Saved;
 use crate::{
-    client::Client,
+    client::{Client, error_code},
     commands::{
         messages::{self, Shown},
         transfer_progress::TransferProgress,
@@ -13,6 +13,7 @@ use crate::{
 use hyper::{Response, body::Incoming};
 use serde_json::Value;
 use shoal_common::transfers::Resumption;
+use shoal_model::ErrorCode;
 use std::{
     collections::BTreeSet,
     io::{self, Write},
@@ -53,9 +54,7 @@ pub(super) async fn load(
         let has_left_out = missing.len() < all.len();
         let loaded = match Upload::new(client, saved, name, missing)?.run().await {
             // A layer was pruned meanwhile.
-            Err(Failure::Final(error))
-                if has_left_out && error.to_string().contains("is missing from the archive") =>
-            {
+            Err(Failure::LayerMissing(_)) if has_left_out => {
                 Upload::new(client, saved, name, all.clone())?.run().await
             }
             loaded => loaded,
@@ -63,7 +62,9 @@ pub(super) async fn load(
         match loaded {
             Ok(()) => return Ok(()),
             Err(Failure::Forgotten(_)) if beginnings < MAX_BEGINNINGS => {}
-            Err(Failure::Forgotten(error) | Failure::Final(error)) => return Err(error),
+            Err(
+                Failure::Forgotten(error) | Failure::LayerMissing(error) | Failure::Final(error),
+            ) => return Err(error),
         }
     }
 }
@@ -72,6 +73,8 @@ enum Failure {
     /// The upload was interrupted, and the daemon does not have it: it has restarted, has an earlier
     /// version, or has already loaded the image.
     Forgotten(CliError),
+    /// The archive has left out a layer that the daemon lacks.
+    LayerMissing(CliError),
     Final(CliError),
 }
 
@@ -79,6 +82,18 @@ impl From<CliError> for Failure {
     fn from(error: CliError) -> Failure {
         Failure::Final(error)
     }
+}
+
+/// The error of a load is in the body of a response with status 200.
+async fn show_result(response: Response<Incoming>) -> Result<(), Failure> {
+    let status = response.status();
+    let headers = response.headers().clone();
+    messages::show(response, Shown::Output).await.map_err(|error| {
+        match error_code(status, &headers, &error.to_string()) {
+            ErrorCode::LayerMissing => Failure::LayerMissing(error),
+            _ => Failure::Final(error),
+        }
+    })
 }
 
 /// One archive, in as many requests as it takes.
@@ -121,7 +136,7 @@ impl Upload {
             let response = self.request(from, &written).await;
             TransferProgress::clear()?;
             let broken = match response {
-                Ok(response) => return Ok(messages::show(response, Shown::Output).await?),
+                Ok(response) => return show_result(response).await,
                 Err(CliError::Connect { host, reason }) => CliError::io(
                     format!("the connection to {host} broke during the upload"),
                     reason,

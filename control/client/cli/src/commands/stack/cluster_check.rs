@@ -5,13 +5,13 @@ use crate::{
     error::{CliError, CliResult},
 };
 use serde::Deserialize;
-use shoal_model::previews::{self, Preview};
+use shoal_model::{
+    ErrorCode,
+    previews::{self, Preview},
+};
 use shoal_policy::Cuts;
 use shoal_stack_plan::{Cluster, Spec as _};
 use std::collections::BTreeMap;
-
-/// Begins the daemon's error if it has checked the deployment.
-const REJECTED: &str = "the stack cannot be deployed:";
 
 /// What the manager says about a deployment that it would accept.
 #[derive(Default, Deserialize)]
@@ -32,13 +32,14 @@ pub(super) async fn run(
     let Deployment { client, output, .. } = deployment;
     match client.post("/shoal/services/check", changes).await {
         // An older daemon lacks the route. The leader still checks each change when it is made.
-        Err(CliError::Daemon { status, message }) if lacks_route(status, &message) => {
+        Err(CliError::Daemon { status, code, message }) if lacks_route(status, code) => {
             output.warn(format!(
                 "the manager has not checked this deployment, so the cluster may still \
                  reject it (the check needs Shoal 0.5): {message}"
             ));
         }
-        Err(CliError::Daemon { status, message }) if is_too_large(status, &message) => {
+        // The check takes the whole stack in one request, but the deployment does not.
+        Err(CliError::Daemon { code: ErrorCode::TooLarge, message, .. }) => {
             output.warn(format!("this stack is too large to be checked in advance: {message}"));
         }
         response => {
@@ -74,9 +75,7 @@ async fn preview_each(
                 Ok(preview) => {
                     Ok(Some((spec.name().to_owned(), Preview { has_new_login, ..preview })))
                 }
-                Err(CliError::Daemon { status, message }) if lacks_route(status, &message) => {
-                    Ok(None)
-                }
+                Err(CliError::Daemon { status, code, .. }) if lacks_route(status, code) => Ok(None),
                 Err(error) => Err(CliError::io(spec.name(), error)),
             }
         });
@@ -84,17 +83,9 @@ async fn preview_each(
     Ok(concurrently(requests).await?.into_iter().flatten().collect())
 }
 
-/// A daemon reserves unknown routes for admins, so it responds to a deployer with 403. So does a
-/// socket proxy that passes only Docker's routes.
-fn lacks_route(status: u16, message: &str) -> bool {
-    matches!(status, 403..=405) && !message.starts_with(REJECTED)
-}
-
-/// The check takes the whole stack in one request, but the deployment does not.
-fn is_too_large(status: u16, message: &str) -> bool {
-    let limits = ["a check takes at most", "the request's body is longer than"];
-    !message.starts_with(REJECTED)
-        && (status == 413 || limits.iter().any(|limit| message.contains(limit)))
+/// Docker's daemon responds with 404, and a socket proxy that passes only Docker's routes with 403 or 405.
+fn lacks_route(status: u16, code: ErrorCode) -> bool {
+    matches!(status, 403..=405) && code != ErrorCode::StackRejected
 }
 
 #[cfg(test)]
@@ -102,12 +93,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failing_daemon_is_not_taken_for_an_old_one() {
-        assert!(lacks_route(404, "page not found"));
-        assert!(lacks_route(403, "POST /shoal/services/check needs the role admin"));
-        assert!(!lacks_route(404, &format!("{REJECTED} network back not found")));
+    fn a_failing_daemon_is_not_taken_for_one_without_the_route() {
+        assert!(lacks_route(404, ErrorCode::NoSuchRoute));
+        assert!(lacks_route(403, ErrorCode::Forbidden));
+        assert!(!lacks_route(404, ErrorCode::StackRejected));
         for status in [400, 401, 429, 500, 503] {
-            assert!(!lacks_route(status, "the cluster has no leader"), "{status}");
+            assert!(!lacks_route(status, ErrorCode::of_status(status)), "{status}");
         }
     }
 }

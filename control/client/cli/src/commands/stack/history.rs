@@ -43,17 +43,10 @@ pub(super) fn path(stack: &str) -> String {
 
 /// `None` for any error that does not mean that the cluster keeps no histories.
 pub(super) fn why_unsupported(error: &CliError) -> Option<&str> {
-    const EARLIER: &str = "the manager has an earlier version";
     match error {
-        CliError::Daemon { status: 404, .. } => Some(EARLIER),
-        // Tokens get this for every route that the manager does not know.
-        CliError::Daemon { status: 403, message } if message.ends_with("needs the role admin") => {
-            Some(EARLIER)
-        }
-        CliError::Daemon { status: 501, message } if message.contains("does not know the call") => {
-            Some("the leader has an earlier version")
-        }
-        CliError::Daemon { status: 501, message } => Some(message),
+        // Docker's daemon and socket proxies lack the routes.
+        CliError::Daemon { status: 404, .. } => Some("the daemon has no routes for histories"),
+        CliError::Daemon { status: 501, message, .. } => Some(message),
         _ => None,
     }
 }

@@ -22,7 +22,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 use shoal_common::SHORT_ID;
-use shoal_model::{docker::ServiceSpec, stacks::Revision};
+use shoal_model::{ErrorCode, docker::ServiceSpec, stacks::Revision};
 use shoal_stack_plan::{LiveService, Spec as _};
 use shoal_stackfile::{Build, BuildContext};
 use std::collections::{BTreeMap, BTreeSet};
@@ -266,14 +266,12 @@ impl Maker<'_> {
         if exists || self.args.rollout.dry_run || self.args.take_over.is_some() {
             return Ok(None);
         }
-        // Another manager may have that image. An earlier version has no such route.
+        // Another manager may have that image. Docker's daemon has no such route.
         match self.client.post_empty(&path).await {
-            Err(error) if error.is_not_found() && error.to_string().contains("No such image") => {
-                Err(CliError::usage(format!(
-                    "services.{service} has `build` and no image: add --build, or --send if this \
+            Err(error) if error.is(ErrorCode::NoSuchImage) => Err(CliError::usage(format!(
+                "services.{service} has `build` and no image: add --build, or --send if this \
                      machine's Docker has built it"
-                )))
-            }
+            ))),
             _ => Ok(None),
         }
     }

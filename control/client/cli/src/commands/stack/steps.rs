@@ -11,6 +11,7 @@ use crate::{
     text::{at, escape},
 };
 use serde_json::Value;
+use shoal_model::ErrorCode;
 use shoal_stack_plan::{FileIds, Plan, Step, StoredFile};
 use std::{collections::BTreeSet, time::Instant};
 use tokio::time::sleep;
@@ -41,14 +42,18 @@ async fn announce_and_take(
 ) -> CliResult<()> {
     deployment.output.step(step.announcement());
     match take(deployment, step, ids).await {
-        // An upgrade must not stop deployments that worked before it.
-        Err(error) if matches!(step, Step::SetAttachable { .. }) && is_too_old(&error) => {
-            deployment.output.warn(format!("{}: upgrade the managers first", step.failure()));
+        // Docker's daemon cannot change a network, and its own deployments go on.
+        Err(error)
+            if matches!(step, Step::SetAttachable { .. }) && error.is(ErrorCode::NoSuchRoute) =>
+        {
+            deployment.output.warn(format!("{}: the daemon does not support this", step.failure()));
             Ok(())
         }
-        Err(CliError::Daemon { status, message }) => {
-            Err(CliError::Daemon { status, message: format!("{}: {message}", step.failure()) })
-        }
+        Err(CliError::Daemon { status, code, message }) => Err(CliError::Daemon {
+            status,
+            code,
+            message: format!("{}: {message}", step.failure()),
+        }),
         result => result,
     }
 }
@@ -83,12 +88,6 @@ async fn take(deployment: &Deployment<'_>, step: &Step, ids: &mut FileIds) -> Cl
         Step::RemoveService { id, .. } => client.delete(&format!("/services/{id}")).await.map(drop),
         Step::AwaitStop { service_ids } => await_stop(deployment, service_ids).await,
     }
-}
-
-/// Whether the manager or its leader has a version that lacks the request.
-fn is_too_old(error: &CliError) -> bool {
-    let signs = ["page not found", "needs the role admin", "does not know the call"];
-    matches!(error, CliError::Daemon { message, .. } if signs.iter().any(|sign| message.contains(sign)))
 }
 
 async fn await_stop(deployment: &Deployment<'_>, service_ids: &BTreeSet<String>) -> CliResult<()> {

@@ -8,7 +8,7 @@ use crate::{
     text::{escape, list},
 };
 use serde_json::Value;
-use shoal_model::{ServiceOptions, docker::ServiceSpec};
+use shoal_model::{ErrorCode, ServiceOptions, docker::ServiceSpec};
 use shoal_stack_plan::{LiveService, Spec as _};
 use shoal_stackfile::TypedStack;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,7 +84,7 @@ impl Submission<'_> {
     async fn update(&self, client: &Client, planned: &LiveService) -> CliResult<Value> {
         let path = |version| format!("/services/{}/update?version={version}", planned.id);
         match self.post(client, path(planned.version)).await {
-            Err(error) if error.is_out_of_sequence() => {}
+            Err(error) if error.is(ErrorCode::OutOfSequence) => {}
             result => return result,
         }
         // It may have been scaled while this deployment waited for other services.

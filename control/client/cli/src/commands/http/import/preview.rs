@@ -9,6 +9,7 @@ use crate::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use chrono::DateTime;
 use serde_json::Value;
+use shoal_model::ErrorCode;
 use shoal_routes::{Challenge, RouteTable, ServiceLabels, ServiceNetwork, compile};
 
 /// Asks the leader, which also refuses settings that it would not take. It does not have the configs
@@ -23,7 +24,8 @@ pub(super) async fn routes(
         let mut asked = plan.settings.clone();
         asked.configs.retain(|name| plan.stored.iter().all(|stored| stored.name != *name));
         match client.post_json(&format!("{PATH}?dry-run=true"), &sent(&asked)).await {
-            Err(CliError::Daemon { message, .. }) if give_up(plan, &message) => {}
+            Err(CliError::Daemon { code: ErrorCode::ResolverUnfit, message, .. })
+                if give_up(plan, &message) => {}
             Err(error) => return Err(error),
             Ok(answer) if asked.configs == plan.settings.configs => return Ok(typed(answer)?.table),
             Ok(_) => return compiled(client, plan, cluster).await,
@@ -31,16 +33,8 @@ pub(super) async fn routes(
     }
 }
 
-/// Takes out of the plan what the leader has refused, if an import can do without it.
+/// Takes the provider of the resolver that `refusal` names out of the plan, if it has one.
 pub(super) fn give_up(plan: &mut Plan, refusal: &str) -> bool {
-    if refusal.contains("no key aliases") && !plan.settings.aliases.is_empty() {
-        let aliases = std::mem::take(&mut plan.settings.aliases);
-        let flags = aliases
-            .iter()
-            .flat_map(|(on, names)| names.iter().map(move |name| format!(" --alias {on}={name}")));
-        plan.notes.push(format!("Traefik's DNS names disappear when its service is removed. When all nodes are upgraded: `shoal http enable{}`", String::from_iter(flags)));
-        return true;
-    }
     let refused = refusal.strip_prefix("resolver ").and_then(|r| r.split_once(" cannot order: "));
     let Some((name, why)) = refused else { return false };
     let resolver = plan.settings.resolvers.get_mut(name);

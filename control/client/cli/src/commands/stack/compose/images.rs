@@ -14,6 +14,7 @@ use crate::{
     reference::ImageName,
 };
 use serde_json::json;
+use shoal_model::ErrorCode;
 use std::collections::BTreeSet;
 
 pub(super) async fn build(target: Target<'_>, args: ComposeBuild) -> CliResult<()> {
@@ -61,7 +62,7 @@ pub(super) async fn pull(target: &Target<'_>, args: &ComposePull) -> CliResult<(
     for image in images {
         match pull_image(target.client, &ImageName::parse(&image), None, shown).await {
             Ok(()) => {}
-            Err(CliError::Daemon { status: 403, message }) if message.contains("admin") => {
+            Err(CliError::Daemon { code: ErrorCode::RoleRequired, message, .. }) => {
                 return Err(CliError::usage(format!(
                     "{message}\nA deployer gets new images with `shoal compose up --pull always`."
                 )));

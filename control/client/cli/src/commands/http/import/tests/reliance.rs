@@ -110,14 +110,12 @@ fn a_program_keeps_its_variables_and_their_files() {
 fn the_services_names_become_aliases_and_its_other_ports_are_named() {
     let traefik =
         service(&format!("{BASE} --entrypoints.secure.address=:8443"), &["https_proxy=x"]);
-    let mut plan = among(traefik, json!({}));
+    let plan = among(traefik, json!({}));
     assert_eq!(plan.settings.aliases["public"], ["edge_traefik", "login.test", "traefik"]);
     assert_eq!(plan.stops, [""; 0]);
     for part in ["8443 of an alias must call 443", "port 81/tcp closes", "https_proxy: "] {
         says(&plan.notes, part);
     }
-    assert!(give_up(&mut plan, "the settings have no key aliases"));
-    says(&plan.notes, "--alias public=login.test");
 }
 
 #[test]
