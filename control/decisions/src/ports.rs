@@ -1,7 +1,8 @@
 //! Published ports. A port is the same on every node and belongs to one service.
 mod addresses;
 
-pub use addresses::{changed_addresses, check_port_addresses};
+pub use addresses::changed_addresses;
+use addresses::check_port_addresses;
 
 use crate::{
     own_ports::{OwnPort, OwnPorts, UDP},

@@ -23,12 +23,15 @@ pub enum ProtocolFeature {
     DataRules,
     /// Its API errors carry a code.
     ErrorCodes,
+    /// Its API lists the hostnames that several services ask for.
+    HostConflicts,
 }
 
 /// The level at which each feature appeared.
 const FEATURES: &[(ProtocolFeature, ProtocolLevel)] = &[
     (ProtocolFeature::DataRules, ProtocolLevel(7)),
     (ProtocolFeature::ErrorCodes, ProtocolLevel(7)),
+    (ProtocolFeature::HostConflicts, ProtocolLevel(7)),
 ];
 
 impl ProtocolLevel {

@@ -61,9 +61,5 @@ pub(crate) async fn pass_fenced(ctx: &ApiContext, routes: Router, request: Reque
 }
 
 async fn renew(ctx: &ApiContext, renewal: &StackCall) -> Result<(), ControlError> {
-    match ctx.swarm.call(ControlCall::Stack(renewal.clone())).await {
-        // A leader of an earlier version gives the lease to nobody else.
-        Err(error) if error.kind == ErrorKind::Unimplemented => Ok(()),
-        result => result.map(drop),
-    }
+    ctx.swarm.call(ControlCall::Stack(renewal.clone())).await.map(drop)
 }

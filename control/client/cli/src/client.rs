@@ -20,9 +20,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use shoal_common::http1;
 use shoal_model::{
-    ERROR_HEADER, ErrorCode, PROTOCOL_HEADER, ProtocolLevel, ReceivedError, access::TOKEN_PREFIX,
-    gojson,
+    ERROR_HEADER, ErrorCode, PROTOCOL_HEADER, ProtocolFeature, ProtocolLevel, ReceivedError,
+    access::TOKEN_PREFIX, gojson,
 };
+use std::sync::{Arc, OnceLock};
 
 /// API version of all requests, unless `DOCKER_API_VERSION` has another one.
 const API_VERSION: &str = "1.50";
@@ -46,6 +47,9 @@ pub(crate) struct Client {
     /// Whether a flag or `SHOAL_HOST` has named the daemon.
     has_own_host: bool,
     pool: pool::Pool,
+    /// The level in the daemon's first response. `None` for Docker's daemon.
+    level: Arc<OnceLock<Option<ProtocolLevel>>>,
+    accepts_old_daemons: bool,
 }
 
 impl Client {
@@ -72,7 +76,45 @@ impl Client {
         let has_own_host =
             flags.host.is_some() || flags.context.is_some() || variable("SHOAL_HOST").is_some();
         let pool = pool::Pool::default();
-        Ok(Client { endpoint, version, program_version, headers, settings, has_own_host, pool })
+        Ok(Client {
+            endpoint,
+            version,
+            program_version,
+            headers,
+            settings,
+            has_own_host,
+            pool,
+            level: Arc::default(),
+            accepts_old_daemons: false,
+        })
+    }
+
+    /// A client for the commands that show that a daemon is too old, or that upgrade it.
+    pub(crate) fn accepting_old_daemons(&self) -> Client {
+        Client { accepts_old_daemons: true, ..self.clone() }
+    }
+
+    /// The daemon's protocol level. `None` for Docker's daemon.
+    pub(crate) async fn level(&self) -> CliResult<Option<ProtocolLevel>> {
+        if let Some(level) = self.level.get() {
+            return Ok(*level);
+        }
+        // An error has the level too, so this needs no token.
+        let ping = Request::head("/_ping").header(header::HOST, "docker").body(empty());
+        let response = self.send(ping.expect("the request is constant")).await?;
+        Ok(*self.level.get_or_init(|| level_in(response.headers())))
+    }
+
+    /// Whether the daemon has a feature. Docker's daemon has none.
+    pub(crate) async fn has(&self, feature: ProtocolFeature) -> CliResult<bool> {
+        Ok(self.level().await?.is_some_and(|level| level.has(feature)))
+    }
+
+    fn check_level(&self, level: Option<ProtocolLevel>) -> CliResult<()> {
+        if level.is_some_and(ProtocolLevel::is_too_old) && !self.accepts_old_daemons {
+            return Err(CliError::TooOld { host: self.host().to_owned() });
+        }
+        Ok(())
     }
 
     /// Leaves out the API version, for daemons that do not have this client's.
@@ -145,6 +187,10 @@ impl Client {
         headers: &[(HeaderName, &str)],
         body: Body,
     ) -> CliResult<Response<Incoming>> {
+        // The response to a change would show too late that the daemon is too old for it.
+        if !method.is_safe() {
+            self.check_level(self.level().await?)?;
+        }
         let path = match self.version.as_str() {
             "" => path.to_owned(),
             version => format!("/v{version}{path}"),
@@ -163,6 +209,9 @@ impl Client {
         let request =
             request.body(body).map_err(|e| CliError::usage(format!("invalid argument: {e}")))?;
         let response = self.send(request).await?;
+        let level = level_in(response.headers());
+        self.level.get_or_init(|| level);
+        self.check_level(level)?;
         let status = response.status();
         if status.as_u16() < 400 {
             for warning in response.headers().get_all("shoal-warning") {

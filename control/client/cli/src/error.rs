@@ -12,6 +12,13 @@ pub(crate) enum CliError {
         "Cannot connect to the Shoal daemon at {host}. Is the shoal daemon running? ({reason})"
     )]
     Connect { host: String, reason: String },
+    /// The daemon is older than the previous release.
+    #[error(
+        "the daemon at {host} is too old for this client, which supports its own release and the \
+         previous one: use a client of the daemon's release, or upgrade the daemon one release at \
+         a time. `shoal version` shows both versions"
+    )]
+    TooOld { host: String },
     /// The command or its arguments are invalid.
     #[error("{0}")]
     Usage(String),

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 pub(super) const MAX_BOUND_PORTS: usize = 65_535;
 
 /// Refuses a label that the nodes could not follow. `present` is the service before its update.
-pub fn check_port_addresses(
+pub(super) fn check_port_addresses(
     state: &State,
     present: Option<&Service>,
     spec: &docker::ServiceSpec,

@@ -128,10 +128,7 @@ async fn audit(
     for (node, answer) in
         nodes.iter().zip(cluster.get_each(&nodes, &format!("{AUDIT}?{query}")).await)
     {
-        let answer = answer.map_err(|error| match error.status.as_u16() {
-            404 => "it runs an earlier version".to_owned(),
-            _ => error.message,
-        });
+        let answer = answer.map_err(|error| error.message);
         match answer.and_then(|it| OfNode::deserialize(it).map_err(|error| error.to_string())) {
             // A worker cannot put entries into the name of another node.
             Ok(found) => entries.extend(

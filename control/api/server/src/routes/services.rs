@@ -23,8 +23,8 @@ use axum::{
 };
 use serde_json::json;
 use shoal_decisions::{
-    changed_addresses, check_port_addresses, dangers, hidden_domains, ports_kept, ports_left_out,
-    ports_unreachable, protection::Omission, slow_start_warning, too_old,
+    changed_addresses, dangers, hidden_domains, ports_kept, ports_left_out, ports_unreachable,
+    protection::Omission, slow_start_warning, too_old,
 };
 use shoal_images::Reference;
 use shoal_labels::{ALLOW_TO, CANARY_HEADER, CANARY_OF, WATCH};
@@ -97,7 +97,6 @@ async fn create(
     warnings.extend(scaling_warnings(None, &spec));
     warnings.extend(reserved_name(&spec));
     warnings.extend(ctx.read(|state| hidden_domains(state, None, &spec))?);
-    check_addresses(&ctx, None, &spec)?;
     warnings.extend(ctx.read(|state| protection::carry(state, None, &mut spec, Omission::Keeps))??);
     warnings.extend(ctx.read(|state| dangers::warnings(state, &spec))?);
     let id = limits.call(&ctx, ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
@@ -365,7 +364,6 @@ async fn update(
         warnings.extend(ctx.read(|state| hidden_domains(state, Some(&present), &spec))?);
         warnings.extend(unverified(&present, &spec));
         warnings.extend(first_list(&present, &spec));
-        check_addresses(&ctx, Some(&id), &spec)?;
         warnings.extend(changed_addresses(&present, &spec));
         warnings.extend(ctx.read(|state| {
             let warning = slow_start_warning(state, &id, &spec)?;
@@ -384,18 +382,6 @@ async fn update(
         .call(&ctx, ControlCall::UpdateService { id, version, spec, rollback, runs_image, auth })
         .await?;
     Ok(ok(json!({ "Warnings": unless_empty(warnings) })))
-}
-
-/// The leader checks the addresses of ports, too, unless it has an earlier version.
-fn check_addresses(
-    ctx: &ApiContext,
-    id: Option<&str>,
-    spec: &docker::ServiceSpec,
-) -> Result<(), ApiError> {
-    let checked = ctx.read(|state| {
-        check_port_addresses(state, id.and_then(|id| state.services.get(id)), spec)
-    })?;
-    checked.map_err(|error| ApiError::bad(error.to_string()))
 }
 
 /// The service that an update is for.

@@ -73,7 +73,6 @@ async fn restore(State(ctx): State<ApiContext>, Path(name): Path<String>, body: 
     Ok(ok(json!({ "Replaced": restored.await? })))
 }
 
-/// It has a path of its own, since an earlier version would ignore a parameter and restore the volume.
 async fn trial(
     State(ctx): State<ApiContext>,
     Path(name): Path<String>,

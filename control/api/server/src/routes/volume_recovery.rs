@@ -14,13 +14,12 @@ use axum::{
     body::Body,
     extract::{Path, State},
 };
-use chrono::DateTime;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use shoal_common::spawn_blocking;
 use shoal_decisions::copies::{self, Measured};
 use shoal_model::{
-    ControlCall, ErrorKind, Timestamp,
+    ControlCall, Timestamp,
     backups::{BackupCall, Snapshot},
     copies::{CopyKind, CopyList, Recovery},
     standby::StandbyCall,
@@ -80,16 +79,9 @@ async fn recovery(
 
 async fn from_leader(ctx: &ApiContext, volume: Option<&str>) -> Result<CopyList, ApiError> {
     let call = ControlCall::Standby(StandbyCall::Copies(volume.map(str::to_owned)));
-    let response = ctx.swarm.call(call).await;
+    let json = ctx.swarm.call(call).await?;
     ctx.swarm.catch_up().await?;
-    match response {
-        Ok(json) => parsed(&json),
-        // A leader of an earlier version lacks the call. Nodes with a standby then count as awaited.
-        Err(error) if error.kind != ErrorKind::Unavailable => {
-            Ok(ctx.read(|state| copies::list(state, &BTreeMap::new(), volume))?)
-        }
-        Err(error) => Err(error.into()),
-    }
+    parsed(&json)
 }
 
 fn parsed<T: DeserializeOwned>(json: &str) -> Result<T, ApiError> {
@@ -123,15 +115,8 @@ async fn measure(
     Ok(responses.into_iter().filter_map(|response| Some(response.err()?.message)).collect())
 }
 
-/// Nodes with 0.4.0 report whole seconds, and earlier ones no time, which must not pass for empty.
 fn measured(usage: &Value) -> Option<Measured> {
-    let written = match usage.get("WrittenAt")?.as_str() {
-        Some(text) => {
-            let rounded = DateTime::parse_from_rfc3339(text).ok()?.timestamp_nanos_opt()?;
-            Some(Timestamp(usage["WrittenNano"].as_i64().unwrap_or(rounded)))
-        }
-        None => None,
-    };
+    let written = usage["WrittenNano"].as_i64().map(Timestamp);
     Some(Measured { size: usage["Size"].as_u64()?, written })
 }
 

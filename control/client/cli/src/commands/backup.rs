@@ -27,11 +27,7 @@ pub(crate) async fn run(client: &Client, backup: SwarmBackup) -> CliResult<()> {
              the tasks that start from now on, so repeat it after the rollout."
         );
     }
-    let response = match client.post_as("/shoal/backup", None).await {
-        // A daemon of an earlier version.
-        Err(error) if error.is_not_found() => supported(client.stream("/shoal/backup").await)?,
-        response => response?,
-    };
+    let response = supported(client.post_as("/shoal/backup", None).await)?;
     let content = response.into_body().collect().await.map_err(CliError::connection_lost)?;
     let (file, content) = (&backup.file, content.to_bytes());
     if file.as_os_str() == "-" {

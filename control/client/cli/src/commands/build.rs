@@ -32,9 +32,9 @@ use zeroize::Zeroizing;
 /// All secrets of a build together, bytes. They travel in a header.
 const MAX_SECRETS: usize = 500 << 10;
 
-/// An older daemon would ignore additional contexts, and pull images of their names. So it is told to
+/// Docker's daemon would ignore additional contexts, and pull images of their names. So it is told to
 /// look for this Dockerfile, and fails.
-const TOO_OLD: &str = "(additional build contexts need Shoal 0.5 on the node)";
+const NEEDS_SHOAL: &str = "(additional build contexts need Shoal on the node)";
 
 /// The contents of a build's secrets, by their ids.
 pub(super) type Secrets = BTreeMap<String, Zeroizing<Vec<u8>>>;
@@ -137,7 +137,7 @@ pub(super) async fn image(
     if build.contexts.is_empty() {
         own.push(("dockerfile", context.dockerfile.clone()));
     } else {
-        own.push(("dockerfile", TOO_OLD.to_owned()));
+        own.push(("dockerfile", NEEDS_SHOAL.to_owned()));
         own.push(("shoal-dockerfile", context.dockerfile.clone()));
         own.push(("shoal-contexts", additional.clone()));
     }

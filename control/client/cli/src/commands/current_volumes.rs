@@ -19,11 +19,7 @@ pub(crate) async fn list(client: &Client) -> CliResult<()> {
         ("OLD COPIES", "OldCopies"),
         ("STANDBY", "Standby"),
     ];
-    let mut pairs: Vec<StandbyStatus> = match client.get(super::takeover::PATH).await {
-        // A daemon of an earlier version.
-        Err(error) if error.is_not_found() => Vec::new(),
-        pairs => pairs?,
-    };
+    let mut pairs: Vec<StandbyStatus> = client.get(super::takeover::PATH).await?;
     pairs.retain(|pair| pair.state != "taken-over");
     let count = columns.len() - usize::from(pairs.is_empty());
     let mut table = Table::of(&columns[..count], &[]);

@@ -55,7 +55,7 @@ fn address<'a>(token: &'a str, addr: Option<&'a str>) -> CliResult<(&'a str, &'a
 /// Prints what is wrong with the daemon's host. Fails if the node would not work there.
 async fn check(client: &Client, request: &Value, ignore_findings: bool) -> CliResult<()> {
     let status: ClusterStatus = match client.post_json("/shoal/host-check", request).await {
-        // An earlier version has no check.
+        // Docker's daemon has no check.
         Err(error) if error.is_not_found() => return Ok(()),
         answer => answer.map_err(CliError::with_advertise_option)?,
     };

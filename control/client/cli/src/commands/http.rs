@@ -102,7 +102,7 @@ async fn apply(
     settings: &Settings,
     wait: &NodesWait,
 ) -> CliResult<()> {
-    let answer = typed(supported(client.post_json(PATH, &sent(settings)).await)?)?;
+    let answer = typed(supported(client.post_json(PATH, settings).await)?)?;
     for directory in directories(Some(settings)).difference(&directories(before)) {
         println!("By ordering certificates at {directory} you agree to the terms of that CA.");
     }
@@ -140,17 +140,6 @@ async fn apply(
         (count, _) => println!("The proxy serves on {count} nodes, at {ports}."),
     }
     Ok(())
-}
-
-/// The settings as a request has them. A leader of an earlier version refuses keys that it does not
-/// know, so switches that are off are left out.
-fn sent(settings: &Settings) -> Value {
-    let mut sent = json!(settings);
-    let points = sent["entry-points"].as_object_mut().into_iter().flat_map(|all| all.values_mut());
-    for point in points.filter_map(Value::as_object_mut) {
-        point.retain(|_, value| value.as_bool() != Some(false));
-    }
-    sent
 }
 
 fn directories(settings: Option<&Settings>) -> BTreeSet<&str> {

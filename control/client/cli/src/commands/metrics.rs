@@ -15,7 +15,7 @@ const TARGETS: &str = "/shoal/metrics/targets";
 
 pub(super) async fn run(client: &Client, command: MetricsCommand) -> CliResult<()> {
     let MetricsCommand::Config(args) = command;
-    // Fails on a worker or an older manager, as Prometheus would.
+    // Fails on a worker, as Prometheus would.
     supported(client.get::<Value>(TARGETS).await)?;
     let host = match args.address.as_deref().or(client.host().strip_prefix("tcp://")) {
         Some(host) => host.trim_end_matches('/').to_owned(),

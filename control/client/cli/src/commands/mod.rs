@@ -133,7 +133,9 @@ pub(crate) async fn run(
     };
     let client = &Client::new(&connection, settings, version)?;
     match command {
-        Command::Version(shown) => system::version(client, shown.format.as_deref()).await?,
+        Command::Version(shown) => {
+            system::version(&client.accepting_old_daemons(), shown.format.as_deref()).await?
+        }
         Command::Info(shown) => system::info(client, shown.format.as_deref()).await?,
         Command::Swarm(command) => swarm::run(client, command).await?,
         Command::Node(command) => node::run(client, command).await?,
@@ -185,7 +187,7 @@ pub(crate) async fn run(
         Command::Inspect(names) => inspect::any(client, names).await?,
         Command::Init(init) => first_use::init(client, *init).await?,
         Command::Join(join) => first_use::join(client, *join).await?,
-        Command::Upgrade(args) => setup::upgrade(client, *args).await?,
+        Command::Upgrade(args) => setup::upgrade(&client.accepting_old_daemons(), *args).await?,
         Command::Status(args) => status::run(client, args).await?,
     }
     Ok(0)

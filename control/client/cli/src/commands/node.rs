@@ -17,7 +17,7 @@ use shoal_model::DRAIN_MOVES_LABEL;
 pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> {
     match command {
         NodeCommand::Add(args) => setup::add(client, *args).await,
-        NodeCommand::Ls(listing) => ls(client, listing).await,
+        NodeCommand::Ls(listing) => ls(&client.accepting_old_daemons(), listing).await,
         NodeCommand::Inspect { nodes, shown } => {
             let mut found = Vec::new();
             for node in nodes {

@@ -2,7 +2,7 @@
 use crate::{
     client::Client,
     error::{CliError, CliResult},
-    text::{at, list},
+    text::list,
 };
 use serde_json::Value;
 use shoal_model::{
@@ -13,15 +13,13 @@ use shoal_stack_plan::Spec as _;
 use shoal_stackfile::TypedStack;
 use shoal_stackfile::publishing::numbers;
 
-/// Releases that take the label with the addresses for any other, and open the ports everywhere.
-const WITHOUT_ADDRESSES: [&str; 3] = ["0.1.", "0.2.", "0.3."];
-
-/// Refuses to send a service with ports at single addresses to a daemon that would ignore these.
+/// Refuses to send a service with ports at single addresses to Docker's daemon, which would open them
+/// everywhere.
 pub(super) async fn check_daemon(client: &Client, spec: &Value) -> CliResult<()> {
     if spec["Labels"][PUBLISH_ADDRESSES_LABEL].is_null() {
         return Ok(());
     }
-    check_version(client).await
+    require_shoal(client).await
 }
 
 /// [`check_daemon`] for all services of a stack.
@@ -30,17 +28,16 @@ pub(super) async fn check_daemon_for_stack(client: &Client, stack: &TypedStack) 
     {
         return Ok(());
     }
-    check_version(client).await
+    require_shoal(client).await
 }
 
-async fn check_version(client: &Client) -> CliResult<()> {
+async fn require_shoal(client: &Client) -> CliResult<()> {
+    // A proxy may remove the headers with the level, so this reads the body.
     let version: Value = client.get("/version").await?;
-    let shoal = list(&version, "/Components").iter().find(|part| part["Name"] == "Shoal");
-    let is_earlier =
-        |part| WITHOUT_ADDRESSES.iter().any(|old| at(part, "/Version").starts_with(old));
-    if shoal.is_none_or(is_earlier) {
-        let text = "this daemon cannot publish a port at one address: it needs Shoal 0.4";
-        return Err(CliError::usage(text));
+    if list(&version, "/Components").iter().all(|part| part["Name"] != "Shoal") {
+        return Err(CliError::usage(
+            "this daemon cannot publish a port at one address: it needs Shoal",
+        ));
     }
     Ok(())
 }

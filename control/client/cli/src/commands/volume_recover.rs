@@ -68,15 +68,7 @@ async fn carry_out(client: &Client, plan: &RecoveryPlan, force: bool) -> CliResu
     if !plan.reinstated.is_empty() {
         let node = client.at_node(&source.node_id)?;
         let replaced: Vec<String> =
-            match node.post_json("/shoal/volumes/reinstate", &plan.reinstated).await {
-                Err(error) if error.is_not_found() => {
-                    return Err(CliError::io(
-                        format!("{} needs Shoal 0.5 and that copy", source.node),
-                        error,
-                    ));
-                }
-                response => response?,
-            };
+            node.post_json("/shoal/volumes/reinstate", &plan.reinstated).await?;
         for kept in replaced {
             println!("The former content is the volume {kept} on {}.", source.node);
         }
@@ -100,16 +92,13 @@ pub(super) async fn copies_of(client: &Client, volume: &str) -> CliResult<CopyLi
     client.get(&format!("{PATH}?name={}", escape(volume))).await
 }
 
-/// The copies of all volumes. A daemon of an earlier version lists none.
+/// The copies of all volumes.
 pub(super) async fn all(client: &Client, measured: bool) -> CliResult<Vec<ListedCopy>> {
-    match client.get::<CopyList>(&format!("{PATH}?size={measured}")).await {
-        Err(error) if error.is_not_found() => Ok(Vec::new()),
-        list => Ok(list?.copies),
-    }
+    Ok(client.get::<CopyList>(&format!("{PATH}?size={measured}")).await?.copies)
 }
 
 /// Warns if the current copy is lost, and the command does not use the newest of the others. Workers
-/// and earlier versions have no list; the command itself reports any other error.
+/// have no list; the command itself reports any other error.
 pub(super) async fn mention_newest(
     client: &Client,
     volume: &str,

@@ -1,5 +1,5 @@
 //! `backup recover`: removes the lost nodes, and recovers each lost volume from its newest copy.
-use super::{POLL_INTERVAL, enable, follow, overview, unnamed};
+use super::{POLL_INTERVAL, enable, overview, unnamed};
 use crate::{
     args::VolumeRecover,
     client::Client,
@@ -10,7 +10,7 @@ use crate::{
 use serde_json::Value;
 use shoal_model::{
     ErrorCode,
-    backups::{Enable, Job, Part, RestoreRequest, volume_and_service},
+    backups::{Enable, Part, volume_and_service},
     copies::{CopyKind, ListedCopy},
 };
 use std::{
@@ -63,14 +63,7 @@ pub(super) async fn run(client: &Client, force: bool, trial: bool) -> CliResult<
 /// `name` is a series, or a volume that has only a standby.
 async fn recover_volume(client: &Client, name: &str) -> CliResult<()> {
     let volume = volume_and_service(name).0.to_owned();
-    let list = match volume_recover::copies_of(client, &volume).await {
-        // A manager with 0.4.0 knows only of the snapshots.
-        Err(error) if error.is_not_found() => {
-            let request = RestoreRequest { name: name.to_owned(), ..RestoreRequest::default() };
-            return follow(client, &Job::Restore(request)).await;
-        }
-        list => list?,
-    };
+    let list = volume_recover::copies_of(client, &volume).await?;
     // It may have come back together with another volume.
     if !list.is_lost() {
         return Ok(());
@@ -100,9 +93,7 @@ async fn wait_for_survivors(client: &Client) -> CliResult<Nodes> {
         let (ready, gone) = all.into_iter().partition(|it| at(it, "/Status/State") == "ready");
         let nodes = Nodes { ready, gone };
         if nodes.missing().next().is_none() || began.elapsed() > RETURN_TIMEOUT {
-            volume_recover::wait_for_reports(client, "")
-                .await
-                .or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })?;
+            volume_recover::wait_for_reports(client, "").await?;
             return Ok(nodes);
         }
         if !has_said_so {

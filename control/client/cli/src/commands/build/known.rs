@@ -26,7 +26,7 @@ pub(super) struct Known {
 }
 
 impl Known {
-    /// `None` if all is sent each time: the daemon is on this host, or is an earlier version.
+    /// `None` if all is sent each time: the daemon is on this host, or is Docker's.
     pub(super) async fn ask(client: &Client, key: String) -> CliResult<Option<Known>> {
         if upload::is_local(client) {
             return Ok(None);

@@ -299,16 +299,6 @@ mod tests {
     }
 
     #[test]
-    fn the_usual_entry_points_are_sent_with_keys_that_an_earlier_leader_knows() {
-        let sent = super::super::sent(&Settings::usual());
-        let web = sent["entry-points"]["web"].as_object().unwrap();
-        for (key, _) in web.iter().filter(|(_, value)| !value.is_null()) {
-            assert!(["port", "middlewares", "trusted"].contains(&key.as_str()), "{key}");
-        }
-        assert_eq!(whole(&sent.to_string()).unwrap(), Settings::usual());
-    }
-
-    #[test]
     fn a_profile_stays_until_it_is_cleared_or_the_ca_changes() {
         let set = after(&Settings::usual(), "enable --profile tlsserver").unwrap();
         let profile = |line: &str| after(&set, line).unwrap().resolvers["default"].profile.clone();

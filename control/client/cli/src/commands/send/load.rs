@@ -46,7 +46,7 @@ pub(super) async fn load(
     loop {
         beginnings += 1;
         let missing = match client.post_json("/shoal/layers/missing", &all).await {
-            // An earlier version needs all of them.
+            // Docker's daemon needs all of them.
             Err(error) if error.is_not_found() => all.clone(),
             missing => missing?,
         };
@@ -70,8 +70,8 @@ pub(super) async fn load(
 }
 
 enum Failure {
-    /// The upload was interrupted, and the daemon does not have it: it has restarted, has an earlier
-    /// version, or has already loaded the image.
+    /// The upload was interrupted, and the daemon does not have it: it has restarted, is Docker's,
+    /// or has already loaded the image.
     Forgotten(CliError),
     /// The archive has left out a layer that the daemon lacks.
     LayerMissing(CliError),
@@ -159,7 +159,7 @@ impl Upload {
         }
     }
 
-    /// Asks how many bytes the daemon has. An earlier version responds that the archive is empty.
+    /// Asks how many bytes the daemon has. Docker's daemon responds that the archive is empty.
     async fn pause(&self) -> CliResult<Option<u64>> {
         let response: Value = self.client.ask(&format!("{PATH}&pause=1")).await?;
         Ok(response["Received"].as_u64())

@@ -20,8 +20,6 @@ pub(super) struct Verdict {
     /// By the services' full names.
     pub(super) services: BTreeMap<String, Preview>,
     pub(super) cuts: Cuts,
-    /// The previews have these, too.
-    warnings: Vec<String>,
 }
 
 pub(super) async fn run(
@@ -31,29 +29,18 @@ pub(super) async fn run(
 ) -> CliResult<Verdict> {
     let Deployment { client, output, .. } = deployment;
     match client.post("/shoal/services/check", changes).await {
-        // An older daemon lacks the route. The leader still checks each change when it is made.
+        // The leader still checks each change when it is made.
         Err(CliError::Daemon { status, code, message }) if lacks_route(status, code) => {
             output.warn(format!(
                 "the manager has not checked this deployment, so the cluster may still \
-                 reject it (the check needs Shoal 0.5): {message}"
+                 reject it: {message}"
             ));
         }
         // The check takes the whole stack in one request, but the deployment does not.
         Err(CliError::Daemon { code: ErrorCode::TooLarge, message, .. }) => {
             output.warn(format!("this stack is too large to be checked in advance: {message}"));
         }
-        response => {
-            let verdict: Verdict =
-                serde_json::from_slice(&response?).map_err(CliError::bad_response)?;
-            if !verdict.services.is_empty() {
-                return Ok(verdict);
-            }
-            verdict.warnings.iter().for_each(|warning| output.warn(warning));
-            output.warn(
-                "the manager has an earlier version, so it reports neither cut connections nor a new \
-                 local image under an unchanged tag",
-            );
-        }
+        response => return serde_json::from_slice(&response?).map_err(CliError::bad_response),
     }
     Ok(Verdict { services: preview_each(client, cluster, changes).await?, ..Verdict::default() })
 }

@@ -11,7 +11,6 @@ mod one_off;
 mod ps;
 mod tasks;
 mod up;
-mod versions;
 mod volumes;
 
 use super::{Output, Project, facts, history, reading::AsCompose};

@@ -188,14 +188,13 @@ pub(crate) async fn networks(client: &Client) -> CliResult<BTreeMap<String, dock
     listed.iter().map(|network| Ok((at(network, "/Name").to_owned(), typed(network)?))).collect()
 }
 
-/// `None` while a manager has a version that would ignore or reject the planner's labels.
+/// `None` for Docker's daemon, which would ignore the planner's labels.
 async fn abilities(client: &Client) -> CliResult<Option<Vec<NodeAbilities>>> {
-    let nodes: Vec<NodeAbilities> = match client.get("/shoal/abilities").await {
-        // A token is refused the routes that a daemon does not know.
-        Err(CliError::Daemon { status: 403 | 404, .. }) => return Ok(None),
-        nodes => nodes?,
-    };
-    Ok(nodes.iter().all(|node| node.knows_sharing || !node.is_manager).then_some(nodes))
+    match client.get("/shoal/abilities").await {
+        // A socket proxy forbids the routes that it does not know.
+        Err(CliError::Daemon { status: 403 | 404, .. }) => Ok(None),
+        nodes => nodes.map(Some),
+    }
 }
 
 async fn revisions(deployment: &Deployment<'_>) -> CliResult<Vec<Revision>> {
@@ -212,7 +211,7 @@ async fn revisions(deployment: &Deployment<'_>) -> CliResult<Vec<Revision>> {
 
 async fn survey(client: &Client, request: &Request, cluster: &Cluster) -> CliResult<Survey> {
     match client.post("/shoal/binds/survey", &request.survey_request(cluster)).await {
-        // An earlier version lacks the route, and so forbids it to a deployer.
+        // Docker's daemon and socket proxies lack the route.
         Err(CliError::Daemon { status: 403 | 404, .. }) => Ok(Survey::default()),
         body => serde_json::from_slice(&body?).map_err(CliError::bad_response),
     }

@@ -121,11 +121,7 @@ impl Lease {
     /// Records the result, if a revision has begun, and releases the lease. Fails if it was lost.
     pub(crate) async fn finish(self, outcome: Outcome) -> CliResult<()> {
         let Some(held) = &self.held else { return Ok(()) };
-        match post(&self.client, &format!("{}/finish", held.path), &outcome).await {
-            // A manager of an earlier version has become the leader. The changes were still made.
-            Err(CliError::Daemon { status: 501, .. }) => Ok(()),
-            result => result.map(drop),
-        }
+        post(&self.client, &format!("{}/finish", held.path), &outcome).await.map(drop)
     }
 }
 

@@ -51,7 +51,7 @@ pub(super) async fn further_rows(
     let volumes = users.keys().cloned().collect();
     let request = SurveyRequest { stack: stack.to_owned(), volumes, ..SurveyRequest::default() };
     let survey: Survey = match client.post_json("/shoal/binds/survey", &request).await {
-        // An earlier version lacks the route, and so forbids it to a deployer.
+        // Docker's daemon and socket proxies lack the route.
         Err(CliError::Daemon { status: 403 | 404, .. }) => return Ok(Vec::new()),
         survey => survey?,
     };

@@ -91,12 +91,7 @@ async fn hosts(deployment: &Deployment<'_>, directory: &str) -> CliResult<Vec<Ho
             let id = NodeId(at(node, "/ID").to_owned());
             let name = at(node, "/Description/Hostname").to_owned();
             let inspection = call(deployment, &id, Step::Inspect(directory.to_owned())).await;
-            let inspection = inspection.map_err(|error| match error {
-                CliError::Daemon { status: 404, .. } => {
-                    "it or the manager needs an upgrade".to_owned()
-                }
-                other => other.to_string(),
-            });
+            let inspection = inspection.map_err(|error| error.to_string());
             let volumes = volumes.get(&name).into_iter().flatten().cloned().collect();
             Ok(Host { id, name, volumes, inspection })
         });

@@ -8,7 +8,7 @@ use crate::{
 use shoal_model::Balancer;
 use shoal_routes::RequestOverview;
 
-/// The load balancers of all nodes. Unless `is_local`: then, and at a daemon that is no manager or is older,
+/// The load balancers of all nodes. Unless `is_local`: then, and at a daemon that is no manager,
 /// its own.
 pub(super) async fn states(client: &Client, is_local: bool) -> CliResult<States> {
     if !is_local {

@@ -2,7 +2,7 @@
 use super::{neighbours::Cluster, plan::Plan};
 use crate::{
     client::Client,
-    commands::http::{PATH, sent, typed},
+    commands::http::{PATH, typed},
     error::{CliError, CliResult},
     text::{at, escape, list, number},
 };
@@ -23,7 +23,7 @@ pub(super) async fn routes(
     loop {
         let mut asked = plan.settings.clone();
         asked.configs.retain(|name| plan.stored.iter().all(|stored| stored.name != *name));
-        match client.post_json(&format!("{PATH}?dry-run=true"), &sent(&asked)).await {
+        match client.post_json(&format!("{PATH}?dry-run=true"), &asked).await {
             Err(CliError::Daemon { code: ErrorCode::ResolverUnfit, message, .. })
                 if give_up(plan, &message) => {}
             Err(error) => return Err(error),

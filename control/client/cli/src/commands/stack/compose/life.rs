@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// A node counts a timeout from the stop signal, which follows the task's drain. This client kills the
-/// task only this much later, for a node of an earlier version or a drain that waits for requests.
+/// task only this much later, for a drain that waits for requests.
 const KILL_DELAY: Duration = Duration::from_secs(5);
 /// Docker's `stop_grace_period`.
 const DEFAULT_GRACE: Duration = Duration::from_secs(10);

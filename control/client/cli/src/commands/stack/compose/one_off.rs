@@ -1,12 +1,11 @@
 //! `compose run`: deploys a job with one task, attaches to that task on its node, and removes the job.
 //!
 //! One tokio task renews the job until the command ends. Without renewals the leader removes it.
-use super::{
-    PATIENCE, Target, files, interruption, tasks::Exit, up::selection, versions::require_upgraded,
-};
+use super::{PATIENCE, Target, files, interruption, tasks::Exit, up::selection};
 use crate::{
     args::ComposeRun,
     client::Client,
+    commands::balancer::supported,
     commands::{
         attach::{Attachment, Streams},
         stack::{
@@ -25,6 +24,7 @@ use crate::{
     signals::SignalProxy,
     text::{at, escape},
 };
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use shoal_common::spawn;
@@ -56,7 +56,8 @@ pub(super) async fn run(target: Target<'_>, args: ComposeRun) -> CliResult<u8> {
     };
     let job = Job { client, name: &name, has_terminal: args.process.has_terminal() };
     let renewal = format!("{}/runs/{}/renew", history::path(&target.name), escape(&name));
-    require_upgraded(client, "run").await?;
+    // Docker's daemon would start the command before this client has attached.
+    supported(client.get::<IgnoredAny>("/shoal/abilities").await)?;
     if args.name.is_some() && target.deployed().await?.contains_key(&name) {
         return Err(CliError::usage(format!("--name: the service {name} exists")));
     }
@@ -189,10 +190,7 @@ impl Job<'_> {
         if at(&task, "/Status/Message") != AWAITS_CLIENT {
             return Err(CliError::usage(match Exit::of(&task) {
                 Exit::Failed(cause) => cause,
-                _ => format!(
-                    "the task is {} without its client. If its node has an earlier version, upgrade it",
-                    at(&task, "/Status/State")
-                ),
+                _ => format!("the task is {} without its client", at(&task, "/Status/State")),
             }));
         }
         let (node, container) = task::container(self.client, &task)?;

@@ -1,10 +1,16 @@
 //! `compose down --volumes`: asks the managers to delete the project's named and anonymous volumes.
 //! Paths stay as in Compose, and so do the volumes that stand for paths of a project on another machine.
-use super::{Target, versions::require_deleting_managers};
-use crate::error::{CliError, CliResult};
+use super::Target;
+use crate::{
+    client::Client,
+    error::{CliError, CliResult},
+};
 use serde_json::Value;
 use shoal_labels::ANONYMOUS_OF;
-use shoal_model::data::{AnonymousOwner, DataId, Deletion, DeletionRequest, Kept};
+use shoal_model::{
+    NodeAbilities, ProtocolFeature,
+    data::{AnonymousOwner, DataId, Deletion, DeletionRequest, Kept},
+};
 use shoal_stack_plan::{LiveService, Spec as _};
 use std::collections::BTreeSet;
 
@@ -73,4 +79,21 @@ impl Doomed {
         let mut reasons = deletions.iter().flat_map(|deletion| &deletion.kept);
         if reasons.any(Kept::is_failure) { Err(CliError::Silent(1)) } else { Ok(()) }
     }
+}
+
+/// Without the rules for data, a leader does not know which stacks have used a volume, so it could not
+/// refuse to delete it.
+async fn require_deleting_managers(client: &Client) -> CliResult<()> {
+    let nodes: Vec<NodeAbilities> = client.get("/shoal/abilities").await?;
+    let is_outdated = |node: &NodeAbilities| {
+        node.is_manager && !node.level.is_some_and(|level| level.has(ProtocolFeature::DataRules))
+    };
+    // A manager without these rules states no node's level, so it is the one to name.
+    let Some(node) = nodes.into_iter().filter(is_outdated).max_by_key(|node| node.is_local) else {
+        return Ok(());
+    };
+    Err(CliError::usage(format!(
+        "`shoal compose down --volumes` needs Shoal 0.7 on all managers: upgrade {}",
+        node.hostname
+    )))
 }

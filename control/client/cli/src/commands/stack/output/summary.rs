@@ -17,7 +17,7 @@ use crate::{
 use serde::Deserialize;
 use serde_json::Value;
 use shoal_labels::{HTTP_HOST, TRAEFIK_ENABLE, parse_traefik_flag};
-use shoal_model::{docker::Mount, gojson};
+use shoal_model::{ProtocolFeature, docker::Mount, gojson};
 use shoal_routes::{Reach, ServiceLabels};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,11 +43,9 @@ struct HostConflict {
     message: String,
 }
 
-/// An earlier version ignores the question, and lists the routes.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct HostConflicts {
-    #[serde(default)]
     conflicts: Vec<HostConflict>,
 }
 
@@ -58,9 +56,11 @@ impl Deployed {
         sort_by_name(&mut services, "/Spec/Name");
         let tasks = client.get(&format!("/tasks?{filter}")).await?;
         let mut conflicts = Vec::new();
-        if services.iter().any(|service| !routed_hosts(service).is_empty()) {
+        if services.iter().any(|service| !routed_hosts(service).is_empty())
+            && client.has(ProtocolFeature::HostConflicts).await?
+        {
             conflicts = match client.get::<HostConflicts>("/shoal/http/routes?conflicts=1").await {
-                // Docker's daemon and socket proxies lack the route.
+                // A socket proxy may lack the route.
                 Err(CliError::Daemon { status: 403 | 404 | 501, .. }) => Vec::new(),
                 response => response?.conflicts,
             };
