@@ -69,7 +69,7 @@ pub enum AlertCall {
 
 /// The receivers and mutes, as the API shows them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct AlertOverview {
     /// In the order of their names.
     pub receivers: Vec<ReceiverStatus>,

@@ -210,7 +210,7 @@ pub struct RestoreRequest {
 
 /// How far a job is.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct JobStatus {
     /// Its id. Only the leader that has begun it knows it.
     #[serde(rename = "ID")]

@@ -86,7 +86,7 @@ pub enum BanAction {
 
 /// What a request has done.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct BanOutcome {
     /// Number of bans that were made, prolonged or lifted.
     pub changed: usize,

@@ -88,7 +88,7 @@ impl fmt::Display for ListedCopy {
 
 /// The copies of one or all volumes.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct CopyList {
     /// By volume, the newest first.
     pub copies: Vec<ListedCopy>,
@@ -128,7 +128,7 @@ impl CopyList {
 
 /// The response to a request for a recovery. Nothing has been changed yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct Recovery {
     /// All copies of the volume.
     pub list: CopyList,

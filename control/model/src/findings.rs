@@ -284,7 +284,7 @@ impl VersionInUse {
 
 /// Whether all is well, and if not, what is wrong.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct ClusterStatus {
     /// Time of this status, by the clock of the node that made it.
     pub time_nano: Timestamp,
@@ -292,7 +292,7 @@ pub struct ClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterCounts>,
     /// The versions of the cluster's nodes, the newest first. Empty without `cluster`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<VersionInUse>,
     /// What is wrong, the worst first.
     pub findings: Vec<Finding>,
@@ -363,7 +363,7 @@ pub struct HostCheckRequest {
 /// Why a service's tasks do not run, where the next one would go, and what an update waits for. Each
 /// list has its first [`ServiceExplanation::MAX_ENTRIES`] entries.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct ServiceExplanation {
     /// Id of the service.
     #[serde(rename = "ID")]
@@ -383,10 +383,10 @@ pub struct ServiceExplanation {
     /// What decides who may connect to the service, if anything does.
     pub access: Vec<String>,
     /// What happens to the traffic at each kind of frontend that the service has.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub frontends: Vec<String>,
     /// Sentences on how its replicas follow its load, if they do.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scaling: Vec<String>,
     /// What its update or rollback waits for, or why its update was rolled back; else empty.
     pub update: String,

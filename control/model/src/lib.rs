@@ -8,6 +8,7 @@
 
 pub mod access;
 pub mod alerts;
+pub mod api;
 mod assignment;
 pub mod backups;
 mod balancer;

@@ -14,7 +14,7 @@ pub enum LogLevelRequest {
 
 /// The filter, and which processes use it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct LogLevels {
     /// The filter in use.
     pub filter: String,

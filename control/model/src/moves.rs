@@ -93,7 +93,7 @@ pub struct MoveRequest {
 
 /// A move, as the API shows it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct MoveStatus {
     /// The volumes.
     pub volumes: Vec<String>,

@@ -26,14 +26,14 @@ pub struct Deployment {
 
 /// What a specification would change in its service.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
+#[serde(rename_all = "PascalCase")]
 pub struct Preview {
     /// The paths of the fields that differ, without their values, which may be passwords.
     pub fields: Vec<String>,
     /// The tasks that would be replaced.
     pub replaces: Replaces,
     /// Whether the registry credentials differ from the stored ones.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_new_login: bool,
     /// The id of the loaded image that new tasks would run.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,7 +42,7 @@ pub struct Preview {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub running_image: Option<String>,
     /// What the update would say about standbys and backups.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub messages: Vec<String>,
 }
 

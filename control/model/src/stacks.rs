@@ -4,6 +4,7 @@
 //! read them.
 mod call;
 mod content;
+mod report;
 mod running;
 mod stored;
 
@@ -12,6 +13,7 @@ pub use call::{
     RUN_TIME, StackCall,
 };
 pub use content::{Condition, MountRecord, Prerequisite, RevisionContent, RevisionService};
+pub use report::{Difference, DifferenceKind, RevisionReport};
 pub use running::{running_content, running_stacks, services_of};
 pub use stored::{CONTENTS, GRANTS, HISTORIES, Parts, RECORD_KINDS, USES, Uses, of_project};
 pub use stored::{all_histories, forget_all, history, retained_images, uses};

@@ -232,7 +232,7 @@ pub enum StandbyCall {
 
 /// A pair, as the API shows it.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct StandbyStatus {
     /// Id of the pair.
     #[serde(rename = "ID")]

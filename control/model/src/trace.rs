@@ -58,7 +58,7 @@ pub struct TraceRequest {
 
 /// The trace of a connection on one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct FlowTrace {
     /// Host name of the node.
     pub node: String,

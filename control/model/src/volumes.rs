@@ -112,7 +112,7 @@ impl Node {
 
 /// The current copy of a volume, as the API shows it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct CurrentVolume {
     /// Name of the volume.
     pub name: String,
@@ -129,7 +129,7 @@ pub struct CurrentVolume {
 
 /// One node's copy of a named local volume, as the API shows it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct VolumeCopy {
     /// Name of the volume.
     pub name: String,

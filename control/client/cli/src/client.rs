@@ -420,6 +420,10 @@ async fn read(response: Response<Incoming>) -> CliResult<Bytes> {
     Ok(body.map_err(CliError::connection_lost)?.to_bytes())
 }
 
+pub(crate) async fn read_json<T: DeserializeOwned>(response: Response<Incoming>) -> CliResult<T> {
+    parse(&read(response).await?)
+}
+
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> CliResult<T> {
     let given = gojson::from_slice(bytes);
     Ok(given.map_err(CliError::bad_response)?.value)

@@ -2,13 +2,15 @@
 //!
 //! A file can put a variable into any field. So a report has the values of the [`SHOWN`] fields only,
 //! and just names the others.
-use serde::Serialize;
 use serde_json::{Value, json};
 use shoal_model::{
     Mode, State,
     binds::{FilesImage, mounts_of},
     comparable, file_references,
-    stacks::{MountRecord, Revision, RevisionContent, RevisionNumber, RevisionService},
+    stacks::{
+        Difference, DifferenceKind, MountRecord, Revision, RevisionContent, RevisionReport,
+        RevisionService,
+    },
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,69 +46,24 @@ const OMITTED: [&str; 5] = ["Name", "Mode", "Secrets", "Configs", "Labels.com.do
 /// Values by names such as `Env.PORT`.
 type Fields = BTreeMap<String, String>;
 
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct Report {
-    /// The fields of each object, such as `service web`. A hidden value is null.
-    objects: BTreeMap<String, BTreeMap<String, Option<String>>>,
-    /// The host names of the nodes that had each piece of data.
-    nodes: BTreeMap<String, BTreeSet<String>>,
-    /// The revision that the changes start from.
-    from: Option<RevisionNumber>,
-    changes: Vec<Difference>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Difference {
-    object: String,
-    /// Empty if the whole object was added or removed.
-    field: String,
-    change: Kind,
-    before: Option<String>,
-    after: Option<String>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "lowercase")]
-enum Kind {
-    Added,
-    Removed,
-    Changed,
-}
-
-impl Kind {
-    fn of<T: PartialEq>(before: Option<T>, after: Option<T>) -> Option<Kind> {
-        match (&before, &after) {
-            _ if before == after => None,
-            (None, _) => Some(Kind::Added),
-            (_, None) => Some(Kind::Removed),
-            _ => Some(Kind::Changed),
-        }
+pub(crate) fn report(content: &RevisionContent, from: Option<&Revision>) -> RevisionReport {
+    let new = objects(content);
+    let changes = from.map(|from| differences(&objects(&from.content), &new));
+    let concealed =
+        |fields: &Fields| fields.keys().map(|name| (name.clone(), shown(fields, name))).collect();
+    RevisionReport {
+        objects: new.iter().map(|(name, fields)| (name.clone(), concealed(fields))).collect(),
+        nodes: BTreeMap::new(),
+        from: from.map(|from| from.number),
+        changes: changes.unwrap_or_default(),
     }
 }
 
-impl Report {
-    pub(crate) fn new(content: &RevisionContent, from: Option<&Revision>) -> Report {
-        let new = objects(content);
-        let changes = from.map(|from| differences(&objects(&from.content), &new));
-        let concealed = |fields: &Fields| {
-            fields.keys().map(|name| (name.clone(), shown(fields, name))).collect()
-        };
-        Report {
-            objects: new.iter().map(|(name, fields)| (name.clone(), concealed(fields))).collect(),
-            nodes: BTreeMap::new(),
-            from: from.map(|from| from.number),
-            changes: changes.unwrap_or_default(),
-        }
-    }
-
-    pub(crate) fn add_nodes(&mut self, state: &State, mounts: &[MountRecord]) {
-        for mount in mounts {
-            for id in &mount.nodes {
-                let name = state.nodes.get(&id.0).map_or(id.0.as_str(), |node| node.hostname());
-                self.nodes.entry(mount.data.to_string()).or_default().insert(name.to_owned());
-            }
+pub(crate) fn add_nodes(report: &mut RevisionReport, state: &State, mounts: &[MountRecord]) {
+    for mount in mounts {
+        for id in &mount.nodes {
+            let name = state.nodes.get(&id.0).map_or(id.0.as_str(), |node| node.hostname());
+            report.nodes.entry(mount.data.to_string()).or_default().insert(name.to_owned());
         }
     }
 }
@@ -120,22 +77,26 @@ fn differences(old: &BTreeMap<String, Fields>, new: &BTreeMap<String, Fields>) -
     let mut all = Vec::new();
     for object in BTreeSet::from_iter(old.keys().chain(new.keys())) {
         let (Some(before), Some(after)) = (old.get(object), new.get(object)) else {
-            all.extend(Kind::of(old.get(object), new.get(object)).map(|change| Difference {
-                object: object.clone(),
-                field: String::new(),
-                change,
-                before: None,
-                after: None,
+            all.extend(DifferenceKind::of(old.get(object), new.get(object)).map(|change| {
+                Difference {
+                    object: object.clone(),
+                    field: String::new(),
+                    change,
+                    before: None,
+                    after: None,
+                }
             }));
             continue;
         };
         for field in BTreeSet::from_iter(before.keys().chain(after.keys())) {
-            all.extend(Kind::of(before.get(field), after.get(field)).map(|change| Difference {
-                object: object.clone(),
-                field: field.clone(),
-                change,
-                before: shown(before, field),
-                after: shown(after, field),
+            all.extend(DifferenceKind::of(before.get(field), after.get(field)).map(|change| {
+                Difference {
+                    object: object.clone(),
+                    field: field.clone(),
+                    change,
+                    before: shown(before, field),
+                    after: shown(after, field),
+                }
             }));
         }
     }
@@ -267,7 +228,7 @@ mod tests {
     #[test]
     fn a_report_names_the_changed_fields_and_shows_no_variable() {
         let old = revision("web:1", "hunter1");
-        let report = Report::new(&revision("web:2", "hunter2").content, Some(&old));
+        let report = report(&revision("web:2", "hunter2").content, Some(&old));
         let fields = Vec::from_iter(report.changes.iter().map(|change| change.field.as_str()));
         assert_eq!(
             fields.join(", "),

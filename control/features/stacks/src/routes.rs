@@ -1,5 +1,5 @@
 //! The API routes for a stack's history and lease. The gate has checked that a token has the stack.
-use crate::{error::HistoryError, ledger::Draft, links::is_harmless, report::Report, revisions};
+use crate::{error::HistoryError, ledger::Draft, links::is_harmless, report, revisions};
 use axum::{body::Body, extract::Path, http::HeaderMap};
 use serde_json::json;
 use shoal_api::feature::{
@@ -11,6 +11,7 @@ use shoal_common::spawn_blocking;
 use shoal_model::{
     ControlCall, ControlError, ErrorKind, State,
     access::Permit,
+    api::StackHistory,
     docker::Mount,
     stacks::{
         Beginning, GRANTS, LeaseAction, LeaseId, Origin, Outcome, RevisionNumber, StackCall,
@@ -44,9 +45,8 @@ async fn list(ctx: Ctx, Path(stack): Path<String>) -> Answer {
     ctx.swarm.catch_up().await?;
     let history = ctx.read(|state| revisions::list(state, &stack))??;
     let grants = ctx.read(|state| GRANTS.get(state, &stack))?.map_err(HistoryError::from)?;
-    let mut response = json!(revisions::for_clients(history));
-    response["Grants"] = json!(grants.unwrap_or_default());
-    Ok(ok(response))
+    let history = revisions::for_clients(history);
+    Ok(ok(json!(StackHistory { history, grants: grants.unwrap_or_default() })))
 }
 
 async fn show(ctx: Ctx, Path((stack, number)): Path<(String, u64)>, params: Params) -> Answer {
@@ -58,8 +58,8 @@ async fn show(ctx: Ctx, Path((stack, number)): Path<(String, u64)>, params: Para
     let history = ctx.read(|state| revisions::list(state, &stack))??;
     let mut numbers = history.revisions.iter().map(|other| other.number.0);
     let from = params.number::<u64>("from")?.or(numbers.rfind(|other| *other < number));
-    let mut report = Report::new(&revision.content, from.map(get).transpose()?.as_ref());
-    ctx.read(|state| report.add_nodes(state, &revision.content.mounts))?;
+    let mut report = report::report(&revision.content, from.map(get).transpose()?.as_ref());
+    ctx.read(|state| report::add_nodes(&mut report, state, &revision.content.mounts))?;
     Ok(ok(json!(revision.with_content(report))))
 }
 

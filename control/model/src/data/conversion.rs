@@ -52,7 +52,7 @@ pub enum ConversionStep {
 
 /// The response to a [`ConvertRequest`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct Converted {
     /// Host name of the node.
     pub node: String,

@@ -13,9 +13,12 @@ use axum::{
     response::IntoResponse,
 };
 use futures_util::future::join_all;
-use serde_json::{Map, Value, json};
-use shoal_model::{Node, NodeState};
-use std::time::Duration;
+use serde_json::Value;
+use shoal_model::{
+    Node, NodeState,
+    api::{Balancers, MissingNode, NodeResponses},
+};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
 
 const BALANCER: &str = "/shoal/balancer";
@@ -46,8 +49,8 @@ impl Cluster {
         request.extensions_mut().insert(self.clone());
         let path = split(request.uri().path()).map_or(request.uri().path(), |(_, bare)| bare);
         if path == BALANCERS {
-            let (all, missing) = self.all_in_time(BALANCER).await?;
-            return Ok(Json(json!({ "Balancers": all, "Missing": missing })).into_response());
+            let NodeResponses { nodes: balancers, missing } = self.all_in_time(BALANCER).await?;
+            return Ok(Json(Balancers { balancers, missing }).into_response());
         }
         let (is_balancer, is_flows) = (path == BALANCER, path == FLOWS);
         if !is_balancer && !is_flows {
@@ -85,20 +88,19 @@ impl Cluster {
     }
 
     /// The nodes' answers to a `GET` by their ids, and the nodes that have not answered soon.
-    pub(crate) async fn all_in_time(
-        &self,
-        path: &str,
-    ) -> Result<(Map<String, Value>, Vec<Value>), ApiError> {
+    pub(crate) async fn all_in_time(&self, path: &str) -> Result<NodeResponses<Value>, ApiError> {
         let nodes: Vec<Node> = self.ctx.read(|state| state.nodes.values().cloned().collect())?;
         let answers = join_all(nodes.iter().map(|node| self.one_in_time(node, path))).await;
-        let (mut all, mut missing) = (Map::new(), Vec::new());
+        let mut all = NodeResponses { nodes: BTreeMap::new(), missing: Vec::new() };
         for (node, answer) in nodes.iter().zip(answers) {
             match answer {
-                Ok(state) => drop(all.insert(node.id.clone(), state)),
-                Err(reason) => missing.push(json!({ "Node": node.hostname(), "Reason": reason })),
+                Ok(state) => drop(all.nodes.insert(node.id.clone(), state)),
+                Err(reason) => {
+                    all.missing.push(MissingNode { node: node.hostname().to_owned(), reason })
+                }
             }
         }
-        Ok((all, missing))
+        Ok(all)
     }
 
     /// One node's response, or why it is missing.

@@ -14,7 +14,7 @@ use form_urlencoded::Serializer;
 use futures_util::stream::unfold;
 use serde_json::{Value, json};
 use shoal_common::{boxed, spawn};
-use shoal_model::{Node, NodeState};
+use shoal_model::{Node, NodeState, api::FlowOrigin};
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 use tokio::{sync::mpsc, task::JoinSet, time::sleep};
 
@@ -68,8 +68,10 @@ impl Cluster {
         let mut is_missing = false;
         while let Some(node) = self.node(&id) {
             let say = async |reason: &str| {
+                let node = Some(node.hostname().to_owned());
+                let mut line = json!(FlowOrigin { node, missing: Some(reason.to_owned()) });
                 // Clients that know only lines about lost flows take it for one.
-                let line = json!({ "Lost": 0, "Node": node.hostname(), "Missing": reason });
+                line["Lost"] = 0.into();
                 // Fails if the client has left.
                 let _ = lines.send(Ok(format!("{line}\n").into())).await;
             };

@@ -1,20 +1,7 @@
 //! What a deployment is told about hosts that several services ask for. Both sides hear of it, since
 //! the older service loses the host when it is created again.
-use serde::Serialize;
+use shoal_model::api::HostConflict;
 use shoal_routes::{LostHost, RouteTable, TakenHost};
-
-/// One side of a conflict.
-#[derive(Serialize, Debug)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct HostConflict {
-    /// The service that is told.
-    pub(crate) service: String,
-    host: String,
-    /// Whether it gets no requests for the host.
-    is_lost: bool,
-    /// It begins with the service's name.
-    pub(crate) message: String,
-}
 
 /// Neither tells nor names the services that the client may not see.
 pub(crate) fn host_conflicts(

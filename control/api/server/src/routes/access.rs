@@ -23,6 +23,7 @@ use serde_json::json;
 use shoal_model::{
     ControlCall,
     access::{AuditEntry, Permit, TOKENS, TokenCall, TokenRole},
+    api::{AuditLog, MissingNode, NewToken},
 };
 use std::{sync::Arc, time::Duration};
 use zeroize::Zeroizing;
@@ -61,7 +62,8 @@ async fn create(State(ctx): State<ApiContext>, params: Params, body: Body) -> An
     let permit = Permit { created: now(), expires: now().after(life), ..permit };
     let (token, text) = shoal_roles::mint(permit.clone(), &Zeroizing::new(rand::random()));
     ctx.swarm.call(ControlCall::Token(TokenCall::Create(Box::new(token)))).await?;
-    Ok(created(json!({ "Token": *text, "Permit": permit, "Warnings": warnings(&ctx, &permit)? })))
+    let warnings = warnings(&ctx, &permit)?;
+    Ok(created(json!(NewToken { token: text, permit, warnings })))
 }
 
 fn warnings(ctx: &ApiContext, permit: &Permit) -> Result<Vec<String>, ApiError> {
@@ -85,12 +87,6 @@ async fn remove(State(ctx): State<ApiContext>, Path(name): Path<String>) -> Answ
 /// The client's token, or null.
 async fn identity(permit: Option<Extension<Arc<Permit>>>) -> Answer {
     Ok(ok(json!({ "Token": permit.map(|Extension(permit)| permit) })))
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct OfNode {
-    entries: Vec<AuditEntry>,
 }
 
 /// With `all=1` a manager merges the logs of all nodes.
@@ -119,7 +115,7 @@ async fn audit(
     let Some((cluster, nodes)) = cluster.zip(nodes).filter(|_| params.flag("all")) else {
         let unreadable = |error| ApiError::internal(format!("cannot read the audit log: {error}"));
         let entries = ctx.audit.read(filter, limit).await.map_err(unreadable)?;
-        return Ok(ok(json!({ "Entries": entries, "Missing": [] })));
+        return Ok(ok(json!(AuditLog { entries, missing: Vec::new() })));
     };
     let keys = ["since", "until", "user", "object", "result", "limit"];
     let pairs = keys.into_iter().filter_map(|key| Some((key, params.get(key)?)));
@@ -129,7 +125,7 @@ async fn audit(
         nodes.iter().zip(cluster.get_each(&nodes, &format!("{AUDIT}?{query}")).await)
     {
         let answer = answer.map_err(|error| error.message);
-        match answer.and_then(|it| OfNode::deserialize(it).map_err(|error| error.to_string())) {
+        match answer.and_then(|it| AuditLog::deserialize(it).map_err(|error| error.to_string())) {
             // A worker cannot put entries into the name of another node.
             Ok(found) => entries.extend(
                 found
@@ -138,10 +134,10 @@ async fn audit(
                     .take(limit)
                     .map(|it| AuditEntry { node: node.hostname().to_owned(), ..it }),
             ),
-            Err(reason) => missing.push(json!({ "Node": node.hostname(), "Reason": reason })),
+            Err(reason) => missing.push(MissingNode { node: node.hostname().to_owned(), reason }),
         }
     }
     entries.sort_by_key(|entry| entry.time_nano);
     entries.drain(..entries.len().saturating_sub(limit));
-    Ok(ok(json!({ "Entries": entries, "Missing": missing })))
+    Ok(ok(json!(AuditLog { entries, missing })))
 }

@@ -6,26 +6,15 @@ use crate::{
     params,
 };
 use axum::{Json, Router, body::Body, extract::State, response::IntoResponse};
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 use shoal_common::spawn_blocking;
-use shoal_model::{BanAction, BanRequest, ClientPrefix};
+use shoal_model::{
+    BanAction, BanRequest, ClientPrefix,
+    api::{LiftedBans, NewBans},
+};
 
 pub(super) fn routes() -> Router<ApiContext> {
     Router::new().route("/shoal/bans", get(list).post(ban)).route("/shoal/bans/lift", post(lift))
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Banned {
-    clients: Vec<String>,
-    seconds: Option<u64>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Lifted {
-    clients: Vec<String>,
-    own: bool,
 }
 
 async fn list(State(ctx): State<ApiContext>) -> Answer {
@@ -33,7 +22,7 @@ async fn list(State(ctx): State<ApiContext>) -> Answer {
 }
 
 async fn ban(State(ctx): State<ApiContext>, body: Body) -> Answer {
-    let Banned { clients, seconds } = exactly(body).await?;
+    let NewBans { clients, seconds } = exactly(body).await?;
     if seconds == Some(0) {
         return Err(ApiError::bad(
             "Seconds is 0: specify a positive number, or omit it for a permanent ban",
@@ -43,7 +32,7 @@ async fn ban(State(ctx): State<ApiContext>, body: Body) -> Answer {
 }
 
 async fn lift(State(ctx): State<ApiContext>, body: Body) -> Answer {
-    let Lifted { clients, own } = exactly(body).await?;
+    let LiftedBans { clients, own } = exactly(body).await?;
     change(&ctx, &clients, BanAction::Lift { own }).await
 }
 

@@ -14,7 +14,7 @@ use axum::{
     extract::{Path, State},
 };
 use serde_json::{Value, json};
-use shoal_model::{ControlCall, MoveRequest, Node, VolumeCall};
+use shoal_model::{ControlCall, MoveRequest, Node, VolumeCall, api::VolumeCopies};
 use std::collections::BTreeMap;
 
 /// Lowest bound on a move's bandwidth, bytes a second.
@@ -55,7 +55,7 @@ async fn copies(
             (copy.created_at, copy.written_at) = (time("CreatedAt"), time("WrittenAt"));
         }
     }
-    Ok(ok(json!({ "Copies": copies, "Warnings": warnings })))
+    Ok(ok(json!(VolumeCopies { copies, warnings })))
 }
 
 async fn remove_copy(

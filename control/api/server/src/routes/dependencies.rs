@@ -20,7 +20,10 @@ use axum::{
 };
 use serde_json::json;
 use shoal_labels::Place;
-use shoal_model::{ControlCall, Dependency, DependencyKind, DependencySpec, borrowed_labels};
+use shoal_model::{
+    ControlCall, Dependency, DependencyKind, DependencySpec, api::DependencyPreview,
+    borrowed_labels,
+};
 use std::sync::Arc;
 
 /// Docker has the filter `names` for secrets only.
@@ -129,7 +132,7 @@ async fn preview(
             spec.data.as_ref() == Some(&one.content) && spec.templating == one.templating
         })
     })??;
-    Ok(ok(json!({ "Same": is_same })))
+    Ok(ok(json!(DependencyPreview { same: is_same })))
 }
 
 async fn remove(

@@ -16,7 +16,11 @@ use axum::{
 };
 use serde_json::json;
 use shoal_common::spawn_to_end;
-use shoal_model::{GUEST_PREFIX, is_guest};
+use shoal_model::{
+    GUEST_PREFIX,
+    api::{GuestNode, InvitedGuest},
+    is_guest,
+};
 
 pub(super) fn routes() -> Router<ApiContext> {
     Router::new()
@@ -39,8 +43,13 @@ async fn nodes(State(ctx): State<ApiContext>) -> Answer {
             let names = Vec::from_iter(guests.filter_map(|at| at.name.strip_prefix(GUEST_PREFIX)));
             // A manager may have guests that are without an address at present.
             let may_have_some = !names.is_empty() || node.manager_addr.is_some();
-            may_have_some
-                .then(|| json!({ "ID": node.id, "Hostname": node.hostname(), "Guests": names }))
+            may_have_some.then(|| {
+                json!(GuestNode {
+                    id: node.id.clone(),
+                    hostname: node.hostname().to_owned(),
+                    guests: names.into_iter().map(str::to_owned).collect()
+                })
+            })
         });
         hosts.collect()
     })?))
@@ -52,7 +61,7 @@ async fn invite(State(ctx): State<ApiContext>, body: Body) -> Answer {
     // A client that leaves must not interrupt it half-way.
     let invited = spawn_to_end(async move { ctx.guests.invite(request).await }).await?;
     let (guest, key, port) = invited.map_err(|error| ApiError::bad(format!("{error:#}")))?;
-    Ok(created(json!({ "Guest": guest, "NodeKey": key, "NodeAddr": address, "Port": port })))
+    Ok(created(json!(InvitedGuest { guest, node_key: key, node_addr: address, port })))
 }
 
 async fn revoke(State(ctx): State<ApiContext>, Path(name): Path<String>) -> Answer {

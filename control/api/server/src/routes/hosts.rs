@@ -29,8 +29,7 @@ async fn of_all(cluster: Option<Extension<Cluster>>, Path(what): Path<String>) -
         return Err(ApiError::no_such_route());
     }
     let cluster = cluster.ok_or_else(|| ApiError::unsupported("asking other nodes here is"))?;
-    let (nodes, missing) = cluster.all_in_time(&format!("/shoal/{what}")).await?;
-    Ok(ok(json!({ "Nodes": nodes, "Missing": missing })))
+    Ok(ok(json!(cluster.all_in_time(&format!("/shoal/{what}")).await?)))
 }
 
 async fn connections(State(ctx): State<ApiContext>) -> Answer {

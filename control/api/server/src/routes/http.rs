@@ -5,10 +5,7 @@ use super::{
 };
 use crate::{
     context::ApiContext,
-    convert::{
-        host_conflicts::{HostConflict, host_conflicts},
-        sites::sites,
-    },
+    convert::{host_conflicts::host_conflicts, sites::sites},
     error::{Answer, ApiError},
     limits::Limits,
     params::{self, Params},
@@ -18,7 +15,10 @@ use axum::{
 };
 use serde_json::json;
 use shoal_common::spawn_blocking;
-use shoal_model::{ControlCall, HttpCall};
+use shoal_model::{
+    ControlCall, HttpCall,
+    api::{HostConflict, HostConflicts},
+};
 
 pub(super) fn routes() -> Router<ApiContext> {
     Router::new()
@@ -40,7 +40,7 @@ async fn list(State(ctx): State<ApiContext>, limits: Limits, params: Params) -> 
             let copy = ctx.read(shoal_model::State::clone)?;
             Ok::<_, ApiError>(conflicts(&ctx, &limits, &copy))
         };
-        return Ok(ok(json!({ "Conflicts": spawn_blocking(find).await?? })));
+        return Ok(ok(json!(HostConflicts { conflicts: spawn_blocking(find).await?? })));
     }
     let overview = ctx.swarm.call(ControlCall::Http(HttpCall::Inspect)).await?;
     let overview = serde_json::from_str::<shoal_routes::Overview>(&overview);

@@ -19,7 +19,7 @@ use axum::{
 };
 use serde_json::json;
 use shoal_images::{ImageError, Reference};
-use shoal_model::{ControlError, ErrorKind, Node, NodeState};
+use shoal_model::{ControlError, ErrorKind, Node, NodeState, api::ImageCopies};
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 
@@ -74,7 +74,7 @@ async fn copy(
     let id = blocking(&ctx, move |images| images.resolve(&wanted)).await?.id;
     let membership = ctx.swarm.info();
     let Some(Extension(cluster)) = cluster.filter(|_| !membership.node_id.is_empty()) else {
-        return Ok(ok(json!({ "Nodes": [], "Warnings": [] })));
+        return Ok(ok(json!(ImageCopies { nodes: Vec::new(), warnings: Vec::new() })));
     };
     let is_other =
         |node: &&Node| node.id != membership.node_id && node.status.state == NodeState::Ready;
@@ -84,11 +84,11 @@ async fn copy(
     let results = cluster.post_each(&others, &format!("{FETCHES}/{name}?id={id}")).await;
     for (node, result) in others.iter().map(Node::hostname).zip(results) {
         match result {
-            Ok(()) => nodes.push(node),
+            Ok(()) => nodes.push(node.to_owned()),
             Err(error) => warnings.push(format!("{node}: {error}")),
         }
     }
-    Ok(ok(json!({ "Nodes": nodes, "Warnings": warnings })))
+    Ok(ok(json!(ImageCopies { nodes, warnings })))
 }
 
 /// Makes another node fetch an image from the nodes that have it.

@@ -40,8 +40,8 @@ use filter::ImageFilter;
 use serde_json::{Value, json};
 use shoal_common::spawn_blocking;
 use shoal_images::{Cancel, Export, Image, ImageStore, LoadedImage, Reference, Removed};
-use shoal_model::binds::FilesImage;
 use shoal_model::{ERROR_HEADER, Timestamp};
+use shoal_model::{api::PausedUpload, binds::FilesImage};
 use shoal_registry::{Platform, PushRequest, Pusher};
 use shoal_roles::Scope;
 use uploads::Uploads;
@@ -170,7 +170,7 @@ async fn load(
     }
     let upload_id = uploads::id(&headers)?;
     if let Some(id) = upload_id.filter(|_| params.flag("pause")) {
-        return Ok(ok(json!({ "Received": UPLOADS.pause(id).await })));
+        return Ok(ok(json!(PausedUpload { received: UPLOADS.pause(id).await })));
     }
     let images = ctx.images.clone();
     let admit = move |name: &Reference| {

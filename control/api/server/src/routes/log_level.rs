@@ -2,8 +2,7 @@
 use super::methods::{delete, get, post};
 use crate::{context::ApiContext, error::Answer, params};
 use axum::{Json, Router, body::Body, extract::State, response::IntoResponse};
-use serde::Deserialize;
-use shoal_model::LogLevelRequest;
+use shoal_model::{LogLevelRequest, api::NewLogFilter};
 
 const PATH: &str = "/shoal/log-level";
 
@@ -11,18 +10,12 @@ pub(super) fn routes() -> Router<ApiContext> {
     Router::new().route(PATH, get(show)).route(PATH, post(set)).route(PATH, delete(reset))
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct NewFilter {
-    filter: String,
-}
-
 async fn show(State(ctx): State<ApiContext>) -> Answer {
     respond(&ctx, LogLevelRequest::Show).await
 }
 
 async fn set(State(ctx): State<ApiContext>, body: Body) -> Answer {
-    let NewFilter { filter } = params::json(body).await?;
+    let NewLogFilter { filter } = params::json(body).await?;
     respond(&ctx, LogLevelRequest::Set(filter)).await
 }
 

@@ -20,7 +20,9 @@ use axum::{
 };
 use serde_json::{Value, json};
 use shoal_labels::Place;
-use shoal_model::{ControlCall, Node, NodeAbilities, Role, borrowed_labels, docker};
+use shoal_model::{
+    ControlCall, Node, NodeAbilities, Role, api::ChosenNode, borrowed_labels, docker,
+};
 use std::collections::BTreeMap;
 
 const FILTERS: [&str; 6] = ["id", "name", "label", "node.label", "role", "membership"];
@@ -126,12 +128,14 @@ async fn use_volume(
     let node = id(&ctx, reference)?;
     let name = super::binds::record_if_path(&ctx, cluster.as_deref(), name, &node).await?;
     let node = Some(node);
-    Ok(ok(json!({ "Node": ctx.swarm.call(ControlCall::ChooseVolume { name, node }).await? })))
+    let node = ctx.swarm.call(ControlCall::ChooseVolume { name, node }).await?;
+    Ok(ok(json!(ChosenNode { node })))
 }
 
 /// Gives up the current copy, so that the task that waits for it starts with an empty volume.
 async fn start_empty(State(ctx): State<ApiContext>, Path(name): Path<String>) -> Answer {
-    Ok(ok(json!({ "Node": ctx.swarm.call(ControlCall::ChooseVolume { name, node: None }).await? })))
+    let node = ctx.swarm.call(ControlCall::ChooseVolume { name, node: None }).await?;
+    Ok(ok(json!(ChosenNode { node })))
 }
 
 /// Tasks of each node and what they have reserved, by the node's id. Not part of Docker's API.

@@ -14,7 +14,9 @@ use serde_json::json;
 use shoal_common::spawn_blocking;
 use shoal_labels::{WATCH, asks_for_route};
 use shoal_model::{
-    MAX_ALLOWED_SERVICES, Service, ServiceOptions, host_mode_ports, own_resolvers, publishes_ports,
+    MAX_ALLOWED_SERVICES, Service, ServiceOptions,
+    api::{NodeResponses, PolicySuggestion},
+    host_mode_ports, own_resolvers, publishes_ports,
 };
 use shoal_network::kernel_id;
 use shoal_policy::{Observation, Policy, SeenCaller, Subject, suggest};
@@ -43,12 +45,12 @@ async fn suggestion(
     })??;
     let cluster = cluster.ok_or_else(|| ApiError::unsupported("asking other nodes here is"))?;
     // All nodes, since a task may have run anywhere, and each knows its own callers.
-    let (answers, missing) =
+    let NodeResponses { nodes: answers, missing } =
         cluster.all_in_time(&format!("/shoal/policy/observation/{id}")).await?;
     let unreadable =
         |error| ApiError::internal(format!("a node's response is not understood: {error}"));
     let seen: Result<Vec<Observation>, _> =
-        answers.into_iter().map(|(_, answer)| serde_json::from_value(answer)).collect();
+        answers.into_values().map(serde_json::from_value).collect();
     let mut seen = seen.map_err(unreadable)?;
     // A node forgets a caller that has no task on its networks any more.
     let names: BTreeMap<u64, String> = ctx.read(|state| {
@@ -60,9 +62,7 @@ async fn suggestion(
             |one: SeenCaller| SeenCaller { name: names.get(&one.id).cloned().or(one.name), ..one };
         one.callers = callers.map(named).collect();
     }
-    let mut answer = json!(suggest(&subject, &seen));
-    answer["Missing"] = missing.into();
-    Ok(ok(answer))
+    Ok(ok(json!(PolicySuggestion { suggestion: suggest(&subject, &seen), missing })))
 }
 
 fn subject(service: &Service) -> Result<Subject, ApiError> {

@@ -15,7 +15,9 @@ use images::Draft;
 use serde_json::json;
 use shoal_decisions::{Allocator, TableBudget, protection::Omission};
 use shoal_model::{
-    ControlCall, DependencyKind, ErrorCode, RegistryAuth, State, docker,
+    ControlCall, DependencyKind, ErrorCode, RegistryAuth, State,
+    api::AcceptedDeployment,
+    docker,
     previews::{Deployment, Preview},
 };
 use shoal_network::Prediction;
@@ -71,8 +73,8 @@ async fn check(
     let Rehearsed { drafts, prediction } = spawn_blocking(rehearse).await??;
     let cuts = cuts::predict(&ctx, cluster.as_deref(), prediction).await?;
     let previews = images::complete(&ctx, cluster.as_deref(), drafts).await?;
-    let warnings = Vec::from_iter(previews.values().flat_map(|preview| &preview.messages));
-    Ok(ok(json!({ "Warnings": warnings, "Services": previews, "Cuts": cuts })))
+    let warnings = previews.values().flat_map(|preview| preview.messages.clone()).collect();
+    Ok(ok(json!(AcceptedDeployment { services: previews, cuts, warnings })))
 }
 
 struct Rehearsal {

@@ -21,7 +21,9 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::json;
 use shoal_labels::Place;
 use shoal_model::{
-    Availability, ControlCall, ControlError, DataFormat, ErrorKind, Rotations, borrowed_labels,
+    Availability, ControlCall, ControlError, DataFormat, ErrorKind, Rotations,
+    api::FormatSetting,
+    borrowed_labels,
     docker::{self, NodeSpecAvailabilityEnum as AvailabilityEnum},
 };
 
@@ -146,17 +148,11 @@ async fn unlock(State(ctx): State<ApiContext>, body: Body) -> Answer {
 /// The data format of the cluster's state. Not part of Docker's API.
 async fn data_format(State(ctx): State<ApiContext>) -> Answer {
     let format = ctx.read(|state| state.format())?;
-    Ok(ok(json!({ "Format": format })))
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct FormatRequest {
-    format: DataFormat,
+    Ok(ok(json!(FormatSetting { format })))
 }
 
 async fn set_format(State(ctx): State<ApiContext>, body: Body) -> Answer {
-    let FormatRequest { format } = params::json(body).await?;
+    let FormatSetting::<DataFormat> { format } = params::json(body).await?;
     ctx.swarm.call(ControlCall::SetFormat(format)).await?;
     Ok(done())
 }

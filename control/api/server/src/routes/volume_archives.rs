@@ -16,6 +16,7 @@ use bytes::{Buf as _, Bytes};
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
 use shoal_images::in_own_thread;
+use shoal_model::api::RestoredVolume;
 use shoal_volume_copies::{BackupError, Moment};
 use std::{
     io::{self, BufWriter, Read, Write},
@@ -70,7 +71,7 @@ async fn restore(State(ctx): State<ApiContext>, Path(name): Path<String>, body: 
         shoal_volume_copies::restore(&ctx.runtime, &name, tar)
             .map_err(|error| refusal("restore", &name, error))
     });
-    Ok(ok(json!({ "Replaced": restored.await? })))
+    Ok(ok(json!(RestoredVolume { replaced: restored.await? })))
 }
 
 async fn trial(

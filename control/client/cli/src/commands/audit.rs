@@ -3,13 +3,15 @@ use super::{container::moment, inspect::template};
 use crate::{
     args::Audit,
     client::Client,
-    error::{CliError, CliResult},
+    error::CliResult,
     table::Table,
-    text::{at, escape, list, utc},
+    text::{escape, utc},
 };
-use serde::Deserialize;
-use serde_json::Value;
-use shoal_model::access::AuditEntry;
+use serde_json::json;
+use shoal_model::{
+    access::AuditEntry,
+    api::{AuditLog, MissingNode},
+};
 
 pub(super) async fn run(client: &Client, args: Audit) -> CliResult<()> {
     let template = template(args.format.as_deref())?;
@@ -25,13 +27,13 @@ pub(super) async fn run(client: &Client, args: Audit) -> CliResult<()> {
         .iter()
         .filter_map(|(key, value)| Some(format!("&{key}={}", escape(value.as_ref()?))));
     let path = format!("/shoal/audit?all=1&limit={}{}", args.tail, String::from_iter(query));
-    let found: Value = client.get(&path).await?;
+    let AuditLog { entries, missing } = client.get(&path).await?;
+    let is_full = entries.len() == args.tail;
     let mut table =
         Table::new(&["TIME", "NODE", "USER", "FROM", "REQUEST", "OBJECT", "RESULT", "DETAILS"]);
-    for value in list(&found, "/Entries") {
-        let entry = AuditEntry::deserialize(value).map_err(CliError::bad_response)?;
+    for entry in entries {
         if let Some(template) = &template {
-            let mut value = value.clone();
+            let mut value = json!(entry);
             (value["Time"], value["Result"]) = (utc(entry.time_nano).into(), entry.result().into());
             println!("{}", template.render(&value)?);
         } else {
@@ -41,15 +43,11 @@ pub(super) async fn run(client: &Client, args: Audit) -> CliResult<()> {
     if template.is_none() {
         table.print();
     }
-    if list(&found, "/Entries").len() == args.tail {
+    if is_full {
         eprintln!("There may be earlier requests: raise --tail, or use --until.");
     }
-    for missing in list(&found, "/Missing") {
-        eprintln!(
-            "WARNING: the log of {} is missing: {}",
-            at(missing, "/Node"),
-            at(missing, "/Reason")
-        );
+    for MissingNode { node, reason } in missing {
+        eprintln!("WARNING: the log of {node} is missing: {reason}");
     }
     Ok(())
 }

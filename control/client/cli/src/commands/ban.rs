@@ -7,8 +7,12 @@ use crate::{
     error::{CliError, CliResult},
     table::Table,
 };
-use serde_json::{Value, json};
-use shoal_model::{BanOutcome, ClientPrefix, ListedBan, MAX_BANS_AT_ONCE, some_of};
+use serde::Serialize;
+use shoal_model::{
+    BanOutcome, ClientPrefix, ListedBan, MAX_BANS_AT_ONCE,
+    api::{LiftedBans, NewBans},
+    some_of,
+};
 use std::{fs, io::Read as _, path::Path};
 
 const PATH: &str = "/shoal/bans";
@@ -18,7 +22,8 @@ pub(crate) async fn ban(client: &Client, ban: Ban) -> CliResult<()> {
         return list(client, format.as_deref(), quiet).await;
     }
     let clients = read(&ban.clients)?;
-    let outcome = send(client, PATH, &clients, json!({ "Seconds": ban.seconds })).await?;
+    let outcome =
+        send(client, PATH, &clients, |clients| NewBans { clients, seconds: ban.seconds }).await?;
     let seconds = outcome.shortened_to.or(ban.seconds);
     let time = seconds.map_or("for ever".to_owned(), |seconds| format!("for {}", time(seconds)));
     match some_of(clients.iter()) {
@@ -30,8 +35,11 @@ pub(crate) async fn ban(client: &Client, ban: Ban) -> CliResult<()> {
 
 pub(crate) async fn unban(client: &Client, unban: Unban) -> CliResult<()> {
     let clients = read(&unban.clients)?;
-    let outcome =
-        send(client, &format!("{PATH}/lift"), &clients, json!({ "Own": unban.own })).await?;
+    let outcome = send(client, &format!("{PATH}/lift"), &clients, |clients| LiftedBans {
+        clients,
+        own: unban.own,
+    })
+    .await?;
     match (outcome.changed, some_of(clients.iter())) {
         (0, Some(clients)) if !unban.own => {
             return Err(CliError::usage(format!(
@@ -61,15 +69,15 @@ async fn list(client: &Client, format: Option<&str>, quiet: bool) -> CliResult<(
 }
 
 /// Sends the clients in as many requests as they need, and prints the warnings.
-async fn send(
+async fn send<R: Serialize>(
     client: &Client,
     path: &str,
     clients: &[ClientPrefix],
-    mut body: Value,
+    request: impl Fn(Vec<String>) -> R,
 ) -> CliResult<BanOutcome> {
     let mut all = BanOutcome::default();
     for (number, part) in clients.chunks(MAX_BANS_AT_ONCE).enumerate() {
-        body["Clients"] = json!(part);
+        let body = request(part.iter().map(ClientPrefix::to_string).collect());
         let outcome: BanOutcome =
             supported(client.post_json(path, &body).await).inspect_err(|_| {
                 if number > 0 {

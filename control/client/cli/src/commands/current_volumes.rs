@@ -1,13 +1,12 @@
 //! `volume where|use|start-empty`, and what a drain leaves behind.
 use crate::{
     client::Client,
-    error::CliResult,
+    error::{CliError, CliResult},
     table::Table,
-    text::{at, escape},
+    text::escape,
 };
-use serde_json::Value;
 use shoal_common::durations;
-use shoal_model::{CurrentVolume, data::DataId, standby::StandbyStatus};
+use shoal_model::{CurrentVolume, api::ChosenNode, data::DataId, standby::StandbyStatus};
 
 const PATH: &str = "/shoal/current-volumes";
 
@@ -51,8 +50,7 @@ fn standby(pair: &StandbyStatus) -> String {
 pub(crate) async fn choose(client: &Client, volume: &str, node: &str) -> CliResult<()> {
     let path = format!("{PATH}/{}/use?node={}", escape(volume), escape(node));
     let mut in_use = super::volume_copies::all(client, false).await?;
-    let answer: Value = client.ask(&path).await?;
-    let chosen = at(&answer, "/Node");
+    let ChosenNode { node: chosen } = client.ask(&path).await?;
     println!("The current copy of {volume} is the one on {chosen}.");
     in_use.retain(|copy| copy.name == volume && copy.state == "local" && !copy.services.is_empty());
     for copy in in_use.iter().filter(|copy| copy.node != chosen) {
@@ -66,15 +64,19 @@ pub(crate) async fn choose(client: &Client, volume: &str, node: &str) -> CliResu
 }
 
 pub(crate) async fn start_empty(client: &Client, volume: &str) -> CliResult<()> {
-    let answer: Value = client.ask(&format!("{PATH}/{}/start-empty", escape(volume))).await?;
-    println!("{volume} starts empty on {}. No copy was deleted.", at(&answer, "/Node"));
+    let ChosenNode { node } = client.ask(&format!("{PATH}/{}/start-empty", escape(volume))).await?;
+    println!("{volume} starts empty on {node}. No copy was deleted.");
     Ok(())
 }
 
 /// Says which services wait from now on, because their volumes are on the node with this id. A
 /// daemon that cannot tell has no tasks that wait.
 pub(crate) async fn warn_of_those_on(client: &Client, node: &str) {
-    let mut all: Vec<CurrentVolume> = client.get(PATH).await.unwrap_or_default();
+    let mut all: Vec<CurrentVolume> = match client.get(PATH).await {
+        Ok(all) => all,
+        Err(CliError::Daemon { .. }) => return,
+        Err(error) => return eprintln!("WARNING: cannot tell which volumes stay there: {error}"),
+    };
     // In doubt, the warning stays.
     if !all.is_empty()
         && let Ok(unused) = super::volume_move::unused_paths(client, node).await

@@ -9,10 +9,10 @@ use crate::{
     client::Client,
     error::{CliError, CliResult},
     output::put,
-    text::{at, escape, id, list},
+    text::{at, escape, id},
 };
 use chrono::DateTime;
-use serde_json::Value;
+use shoal_model::api::{EndedTasks, MissingNode, NodeResponses};
 
 /// Prints one task after another, in the order of their ends.
 pub(super) async fn run(
@@ -25,25 +25,22 @@ pub(super) async fn run(
     let found = service::get(client, name).await.ok();
     let name = found.as_ref().map_or(name, |service| at(service, "/Spec/Name"));
     let path = format!("/shoal/ended-logs/{}", escape(name));
-    let all: Value = client.get(&format!("{path}?all=1")).await?;
-    for missing in list(&all, "/Missing") {
-        eprintln!(
-            "WARNING: the logs on {} are missing: {}",
-            at(missing, "/Node"),
-            at(missing, "/Reason")
-        );
+    let all: NodeResponses<EndedTasks> = client.get(&format!("{path}?all=1")).await?;
+    for MissingNode { node, reason } in &all.missing {
+        eprintln!("WARNING: the logs on {node} are missing: {reason}");
     }
-    let nodes = all["Nodes"].as_object().into_iter().flatten();
-    let mut tasks = Vec::from_iter(nodes.flat_map(|(id, node)| {
-        list(node, "/Tasks").iter().map(move |task| (id, at(node, "/Node"), task))
-    }));
+    let mut tasks = Vec::from_iter(
+        all.nodes
+            .iter()
+            .flat_map(|(id, ended)| ended.tasks.iter().map(move |task| (id, &ended.node, task))),
+    );
     if tasks.is_empty() && found.is_none() {
         return Err(CliError::usage(format!("no node has logs of a service {name}")));
     }
-    tasks.sort_by_key(|(.., task)| DateTime::parse_from_rfc3339(at(task, "/FinishedAt")).ok());
+    tasks.sort_by_key(|(.., task)| DateTime::parse_from_rfc3339(&task.finished_at).ok());
     for (node, host, task) in tasks {
-        let prefix = source(at(task, "/Name"), if format.no_resolve { node } else { host }, format);
-        let log = format!("{path}/{}?{query}", escape(at(task, "/ID")));
+        let prefix = source(&task.name, if format.no_resolve { node } else { host }, format);
+        let log = format!("{path}/{}?{query}", escape(&task.id));
         let mut payloads = match client.at_node(node)?.stream(&log).await {
             // It has passed a bound since it was listed.
             Err(error) if error.is_not_found() => continue,

@@ -8,9 +8,8 @@ use crate::{
     text::escape,
 };
 use chrono::{DateTime, Local};
-use serde::Deserialize;
 use serde_json::json;
-use shoal_model::{Flow, FlowEnd, FlowLine, Verdict};
+use shoal_model::{Flow, FlowEnd, FlowLine, Verdict, api::FlowOrigin};
 use shoal_routes::PairFigures;
 use std::{
     fmt::Write as _,
@@ -26,15 +25,6 @@ const TIME: &str = "%b %d %H:%M:%S%.3f";
 const UNSEEN: &str = "Connections to a task's own address are shown only if they are dropped. For \
     requests through a proxy, see --requests.";
 
-/// What a manager adds to the lines of all nodes.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Origin {
-    node: Option<String>,
-    /// Why the node's flows are missing from now on. Empty: they are back.
-    missing: Option<String>,
-}
-
 pub(crate) async fn run(client: &Client, flows: Flows) -> CliResult<()> {
     if flows.requests {
         return watch_requests(client, &flows).await;
@@ -46,7 +36,7 @@ pub(crate) async fn run(client: &Client, flows: Flows) -> CliResult<()> {
     let mut left = flows.number.unwrap_or(u64::MAX);
     while left > 0 {
         let Some(line) = lines.next().await? else { break };
-        let origin: Origin = serde_json::from_slice(&line).map_err(CliError::bad_response)?;
+        let origin: FlowOrigin = serde_json::from_slice(&line).map_err(CliError::bad_response)?;
         let node = origin.node.map(|node| node.escape_debug().to_string());
         if let (Some(node), Some(reason)) = (&node, &origin.missing) {
             match reason.replace(char::is_control, " ").as_str() {

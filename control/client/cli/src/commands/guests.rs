@@ -8,11 +8,11 @@ use crate::{
     client::Client,
     error::{CliError, CliResult},
     table::Table,
-    text::{self, at, escape},
+    text::escape,
 };
 use chrono::{DateTime, SecondsFormat};
-use serde_json::Value;
-use shoal_model::{GUEST_PREFIX, Guest};
+use serde_json::json;
+use shoal_model::{GUEST_PREFIX, Guest, api::GuestNode};
 
 const PATH: &str = "/shoal/guests";
 const NODES: &str = "/shoal/guest-nodes";
@@ -32,11 +32,14 @@ pub(super) async fn list(client: &Client, format: Option<&str>) -> CliResult<()>
         ("STATE", "State"),
     ];
     let mut table = Table::of(&columns, &[]);
-    for node in client.get::<Vec<Value>>(NODES).await? {
-        let host = at(&node, "/Hostname");
+    for node in client.get::<Vec<GuestNode>>(NODES).await? {
+        let host = &node.hostname;
         let guests: Vec<Guest> =
-            client.at_node(at(&node, "/ID"))?.get(PATH).await.unwrap_or_else(|error| {
-                eprintln!("WARNING: the guests of {host} are missing, {}: {error}", node["Guests"]);
+            client.at_node(&node.id)?.get(PATH).await.unwrap_or_else(|error| {
+                eprintln!(
+                    "WARNING: the guests of {host} are missing, {}: {error}",
+                    json!(node.guests)
+                );
                 Vec::new()
             });
         for guest in guests {
@@ -64,12 +67,12 @@ pub(super) async fn revoke(client: &Client, name: &str) -> CliResult<()> {
     let is_elsewhere = |outcome: &CliResult<_>| outcome.as_ref().is_err_and(CliError::is_not_found);
     let mut outcome = client.delete(&path).await;
     if is_elsewhere(&outcome) {
-        let mut nodes: Vec<Value> = client.get(NODES).await?;
-        nodes.sort_by_key(|node| text::list(node, "/Guests").iter().any(|guest| guest == name));
+        let mut nodes: Vec<GuestNode> = client.get(NODES).await?;
+        nodes.sort_by_key(|node| node.guests.iter().any(|guest| guest == name));
         while is_elsewhere(&outcome)
             && let Some(node) = nodes.pop()
         {
-            outcome = client.at_node(at(&node, "/ID"))?.delete(&path).await;
+            outcome = client.at_node(&node.id)?.delete(&path).await;
         }
     }
     outcome.map(|_| println!("{name}"))

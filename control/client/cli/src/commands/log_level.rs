@@ -5,15 +5,14 @@ use crate::{
     error::{CliError, CliResult},
     table::Table,
 };
-use serde_json::json;
-use shoal_model::{LogLevels, ProcessLog};
+use shoal_model::{LogLevels, ProcessLog, api::NewLogFilter};
 
 const PATH: &str = "/shoal/log-level";
 
 /// Fails if a running process does not use the filter.
 pub(crate) async fn run(client: &Client, filter: Option<String>, reset: bool) -> CliResult<()> {
     let levels: LogLevels = if let Some(filter) = filter {
-        supported(client.post_json(PATH, &json!({ "Filter": filter })).await)?
+        supported(client.post_json(PATH, &NewLogFilter { filter }).await)?
     } else if reset {
         let body = supported(client.delete(PATH).await)?;
         serde_json::from_slice(&body).map_err(CliError::bad_response)?

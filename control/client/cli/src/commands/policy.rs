@@ -6,40 +6,24 @@ use crate::{
     error::{CliError, CliResult},
     text::{escape, pretty, sort_by_name},
 };
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use shoal_common::durations;
 use shoal_labels::WATCH;
+use shoal_model::api::{MissingNode, PolicySuggestion};
 use shoal_policy::Suggestion;
 use shoal_stackfile::NAMESPACE;
 use std::time::Duration;
 
-/// The daemon's answer for a service.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Answer {
-    #[serde(flatten)]
-    suggestion: Suggestion,
-    missing: Vec<MissingNode>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct MissingNode {
-    node: String,
-    reason: String,
-}
-
 pub(crate) async fn run(client: &Client, command: PolicyCommand) -> CliResult<()> {
     let PolicyCommand::Suggest { names, stack, output } = command;
     // Each with the name that its stack file has for it.
-    let mut all: Vec<(String, Answer)> = Vec::new();
+    let mut all: Vec<(String, PolicySuggestion)> = Vec::new();
     for name in &names {
         let (before, mut unwatched) = (all.len(), None);
         for service in services(client, name, stack).await? {
             let id = service["ID"].as_str().unwrap_or_default();
             let path = format!("/shoal/policy/suggestion/{}", escape(id));
-            match supported(client.get::<Answer>(&path).await) {
+            match supported(client.get::<PolicySuggestion>(&path).await) {
                 Ok(answer) => all.push((short_name(&service), answer)),
                 Err(error @ CliError::Daemon { status: 409, .. }) => {
                     unwatched.replace(error).iter().for_each(|earlier| eprintln!("{earlier}"));
@@ -98,9 +82,9 @@ fn short_name(service: &Value) -> String {
 }
 
 /// A stack file that can be deployed on top of the stack's own. It also ends the watch.
-fn text(all: &[(String, Answer)]) -> String {
+fn text(all: &[(String, PolicySuggestion)]) -> String {
     let mut lines = vec!["services:".to_owned()];
-    for (name, Answer { suggestion, .. }) in all {
+    for (name, PolicySuggestion { suggestion, .. }) in all {
         let Suggestion { service, seconds, labels, notes } = suggestion;
         if labels.is_empty() {
             lines.push(format!("  # {service}: {}", notes.join("; ")));
@@ -128,7 +112,7 @@ mod tests {
 
     #[test]
     fn suggestions_are_printed_as_a_stack_file_with_their_notes() {
-        let answer = |value: Value| serde_json::from_value::<Answer>(value).unwrap();
+        let answer = |value: Value| serde_json::from_value::<PolicySuggestion>(value).unwrap();
         let labels =
             json!({"shoal.policy.allow-to": "*.a.example:443", "shoal.policy.allow-from": ""});
         let api = json!({"Service": "shop_api", "Seconds": 7_200, "Labels": labels, "Notes": ["a\nb"], "Missing": []});

@@ -7,10 +7,11 @@ use crate::{
     args::{LocalEngine, SendFrom, SendImages},
     client::Client,
     error::{CliError, CliResult},
-    text::{at, escape, list},
+    text::{at, escape},
 };
 use saved::Saved;
-use serde_json::{Value, json};
+use serde_json::Value;
+use shoal_model::api::ImageCopies;
 use std::{
     io,
     process::{Command, Stdio},
@@ -134,11 +135,13 @@ pub(super) async fn copy_to_managers(client: &Client, name: &str) {
 
 /// The same for an image or name that is no news. Returns the managers that have it now.
 pub(super) async fn copy_quietly(client: &Client, name: &str) -> Vec<String> {
-    let result = client.ask::<Value>(&format!("/shoal/image-copies/{}", escape(name))).await;
-    let copies = result.unwrap_or_else(|error| json!({ "Warnings": [error.to_string()] }));
-    let texts = |field| Vec::from_iter(list(&copies, field).iter().filter_map(Value::as_str));
-    for warning in texts("/Warnings") {
+    let result = client.ask(&format!("/shoal/image-copies/{}", escape(name))).await;
+    let ImageCopies { nodes, warnings } = result.unwrap_or_else(|error| ImageCopies {
+        nodes: Vec::new(),
+        warnings: vec![error.to_string()],
+    });
+    for warning in warnings {
         eprintln!("Warning: {name} lacks a copy: {warning}");
     }
-    texts("/Nodes").into_iter().map(str::to_owned).collect()
+    nodes
 }

@@ -9,7 +9,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 use shoal_labels::{TRUSTED_PORT, TRUSTED_SUBNETS};
-use shoal_model::{ClientPrefix, TrustedSubnets};
+use shoal_model::{ClientPrefix, TrustedSubnets, api::FormatSetting};
 
 /// Docker's port for connections to managers.
 const PORT: u16 = 2377;
@@ -41,11 +41,11 @@ pub(crate) async fn run(client: &Client, command: SwarmCommand) -> CliResult<()>
 
 async fn data_format(client: &Client, number: Option<u32>) -> CliResult<()> {
     let Some(number) = number else {
-        let answer: Value = supported(client.get("/shoal/format").await)?;
-        println!("{}", answer["Format"]);
+        let FormatSetting::<u32> { format } = supported(client.get("/shoal/format").await)?;
+        println!("{format}");
         return Ok(());
     };
-    supported(client.post("/shoal/format", &json!({ "Format": number })).await)?;
+    supported(client.post("/shoal/format", &FormatSetting { format: number }).await)?;
     println!("All managers have data format {number}.");
     if number == 6 {
         println!(

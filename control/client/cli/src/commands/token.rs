@@ -5,13 +5,13 @@ use crate::{
     client::Client,
     error::{CliError, CliResult},
     table::Table,
-    text::{at, escape, list, number, utc},
+    text::{escape, utc},
 };
 use chrono::Utc;
-use serde_json::Value;
 use shoal_model::{
     Timestamp,
     access::{Permit, TokenRole},
+    api::NewToken,
 };
 
 const PATH: &str = "/shoal/tokens";
@@ -48,12 +48,12 @@ async fn create(client: &Client, args: TokenCreate) -> CliResult<()> {
         networks: entries(&args.networks),
         ..Permit::default()
     };
-    let made: Value =
+    let made: NewToken =
         client.post_json(&format!("{PATH}?seconds={}", args.expires), &permit).await?;
-    println!("{}", at(&made, "/Token"));
-    let end = utc(Timestamp(number(&made, "/Permit/ExpiresNano")));
+    println!("{}", *made.token);
+    let end = utc(made.permit.expires);
     eprintln!("This token is not shown again. It expires at {end}.");
-    for warning in list(&made, "/Warnings").iter().filter_map(Value::as_str) {
+    for warning in &made.warnings {
         eprintln!("WARNING: {warning}");
     }
     Ok(())

@@ -14,8 +14,9 @@ use crate::{
     terminal::{CLEAR_BELOW, CLEAR_LINE, HOME, RawMode, standard_input},
 };
 use futures_util::{Stream, StreamExt as _, stream::unfold};
-use rates::{Rates, States};
+use rates::Rates;
 use rustix::termios::tcgetwinsize;
+use shoal_model::api::Balancers;
 use shoal_routes::RequestOverview;
 use std::{
     io::{IsTerminal, Write},
@@ -56,7 +57,7 @@ pub(crate) async fn run(client: &Client, top: Top) -> CliResult<()> {
             if is_once {
                 return print(&view.all_requests(&overview).join("\n"), "\n");
             }
-            (States::default(), Ok(overview))
+            (Balancers::default(), Ok(overview))
         }
         None => {
             let before = sources::states(client, top.local).await?;
@@ -101,7 +102,7 @@ async fn live(
     client: &Client,
     top: &Top,
     view: &mut View,
-    (mut before, mut requests): (States, Requests),
+    (mut before, mut requests): (Balancers, Requests),
 ) -> CliResult<()> {
     let failed = |e| CliError::io("cannot listen to signals", e);
     let mut resized = signal(SignalKind::window_change()).map_err(failed)?;

@@ -1,13 +1,13 @@
 //! `volume backup` and `volume restore`.
 use super::{save::download, upload, volume_copies};
 use crate::{
-    client::Client,
+    client::{Client, read_json},
     error::{CliError, CliResult},
-    lines::Lines,
     text::{at, escape},
 };
 use hyper::Method;
 use serde_json::Value;
+use shoal_model::api::RestoredVolume;
 use std::{
     io::{IsTerminal, stdin},
     path::Path,
@@ -41,9 +41,9 @@ pub(super) async fn restore(
     }
     let path = format!("/shoal/volumes/{}/archive", escape(volume));
     let answer = client.upload(Method::PUT, &path, upload::chunks(tar)).await?;
-    let answer = Lines::new(answer).next_value().await?.unwrap_or_default();
+    let RestoredVolume { replaced } = read_json(answer).await?;
     println!("{volume} is restored.");
-    if let Some(kept) = answer["Replaced"].as_str() {
+    if let Some(kept) = replaced {
         println!("The previous content is kept in the volume {kept} on that node.");
     }
     Ok(())

@@ -8,17 +8,17 @@ use crate::{
     text::{self, escape, total_size},
 };
 use chrono::Utc;
-use serde_json::Value;
-use shoal_model::VolumeCopy;
+use shoal_model::{VolumeCopy, api::VolumeCopies};
 
 const PATH: &str = "/shoal/volume-copies";
 
 pub(super) async fn all(client: &Client, with_sizes: bool) -> CliResult<Vec<VolumeCopy>> {
-    let mut answer: Value = client.get(&format!("{PATH}?size={with_sizes}")).await?;
-    for warning in text::list(&answer, "/Warnings") {
-        eprintln!("WARNING: {}", warning.as_str().unwrap_or_default());
+    let VolumeCopies { copies, warnings } =
+        client.get(&format!("{PATH}?size={with_sizes}")).await?;
+    for warning in warnings {
+        eprintln!("WARNING: {warning}");
     }
-    serde_json::from_value(answer["Copies"].take()).map_err(CliError::bad_response)
+    Ok(copies)
 }
 
 /// The copies that have one of the given values for each key.

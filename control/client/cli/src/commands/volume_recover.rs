@@ -104,11 +104,18 @@ pub(super) async fn mention_newest(
     volume: &str,
     is_used: impl Fn(&ListedCopy) -> bool,
 ) {
-    if !copies_of(client, volume).await.is_ok_and(|list| list.replacement().is_some()) {
-        return;
-    }
-    let measured = format!("{PATH}?name={}&size=1", escape(volume));
-    let list: CopyList = client.get(&measured).await.unwrap_or_default();
+    let measured = async {
+        let list = copies_of(client, volume).await?;
+        if list.replacement().is_none() {
+            return Ok(list);
+        }
+        client.get(&format!("{PATH}?name={}&size=1", escape(volume))).await
+    };
+    let list = match measured.await {
+        Ok(list) => list,
+        Err(CliError::Daemon { .. } | CliError::Connect { .. } | CliError::TooOld { .. }) => return,
+        Err(error) => return eprintln!("WARNING: cannot list the copies of {volume}: {error}"),
+    };
     if let Some(newest) = list.replacement().filter(|newest| !is_used(newest)) {
         eprintln!(
             "WARNING: the newest copy of {volume} is {}, which this command does not use. It is \

@@ -8,6 +8,7 @@ mod compose_files;
 mod connections;
 mod fixture;
 mod migrate;
+mod other_daemons;
 mod overlay;
 mod recorder;
 mod registry;

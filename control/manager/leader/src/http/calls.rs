@@ -8,27 +8,17 @@ use crate::{
     edit,
     error::{from_store, invalid, refuse},
 };
-use serde::Deserialize;
+use serde::Deserialize as _;
 use serde_json::Value;
 use shoal_labels::HTTP_HOST;
 use shoal_model::{
-    Change, Content, ControlError, Dependency, DependencyKind, ErrorKind, HttpCall, State, docker,
-    host_mode_ports, requested_ports,
+    Change, Content, ControlError, Dependency, DependencyKind, ErrorKind, HttpCall, State,
+    api::ImportedCertificate, docker, host_mode_ports, requested_ports,
 };
 use shoal_routes::{Challenge, KeyedChain, Overview, Resolver, Settings};
 use std::{collections::BTreeMap, fmt::Display};
-use zeroize::Zeroizing;
 
 const TCP: u8 = 6;
-
-/// A certificate that another proxy has ordered.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Imported {
-    resolver: String,
-    chain: String,
-    key: Zeroizing<String>,
-}
 
 impl Http {
     /// Carries out a call. Returns the JSON of the overview.
@@ -63,9 +53,9 @@ impl Http {
 
     async fn import(&self, json: &Content) -> Result<(), ControlError> {
         // The parser's own message might contain a key.
-        let all: Vec<Imported> = serde_json::from_slice(json.bytes())
+        let all: Vec<ImportedCertificate> = serde_json::from_slice(json.bytes())
             .map_err(|_| wrong("specify a list of objects with resolver, chain and key"))?;
-        let records = all.into_iter().map(|Imported { resolver, chain, key }| {
+        let records = all.into_iter().map(|ImportedCertificate { resolver, chain, key }| {
             shoal_proxy_certificates::imported(&resolver, &KeyedChain { chain, key }).map_err(wrong)
         });
         let writes = records.map(|read| read.map(|(key, record)| (key, Some(record))));

@@ -14,11 +14,14 @@ use axum::{
     extract::{Path, State},
     http::Uri,
 };
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, SecondsFormat, Utc};
 use futures_util::{Stream, StreamExt};
 use serde_json::json;
 use shoal_containers::{LogEntry, LogOptions, RuntimeError, Stream as Origin};
-use shoal_model::Timestamp;
+use shoal_model::{
+    Timestamp,
+    api::{EndedTask, EndedTasks},
+};
 
 pub(super) async fn logs(
     State(ctx): State<ApiContext>,
@@ -43,12 +46,17 @@ pub(super) async fn ended_tasks(
     params: Params,
 ) -> Answer {
     if let Some(cluster) = cluster.filter(|_| params.flag("all")) {
-        let (nodes, missing) = cluster.all_in_time(uri.path()).await?;
-        return Ok(ok(json!({ "Nodes": nodes, "Missing": missing })));
+        return Ok(ok(json!(cluster.all_in_time(uri.path()).await?)));
     }
-    ok_blocking(
-        move || json!({ "Node": ctx.daemon.hostname, "Tasks": ctx.runtime.ended_logs(&service) }),
-    )
+    ok_blocking(move || {
+        let tasks = ctx.runtime.ended_logs(&service).into_iter().map(|log| EndedTask {
+            id: log.id,
+            name: log.name,
+            exit_code: log.exit_code,
+            finished_at: log.finished_at.to_rfc3339_opts(SecondsFormat::AutoSi, true),
+        });
+        json!(EndedTasks { node: ctx.daemon.hostname.clone(), tasks: tasks.collect() })
+    })
     .await
 }
 

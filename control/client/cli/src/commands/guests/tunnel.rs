@@ -3,11 +3,9 @@ use super::{PATH, end};
 use crate::{
     client::Client,
     error::{CliError, CliResult},
-    text::{at, number},
 };
-use serde_json::Value;
 use shoal_guests::{Connection, Invitation, Key};
-use shoal_model::{Guest, GuestRequest, gojson};
+use shoal_model::{GuestRequest, api::InvitedGuest};
 use std::{fs, net::Ipv6Addr, path::Path};
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
@@ -23,10 +21,9 @@ pub(crate) async fn invite(
     let key = Key::random();
     let request =
         GuestRequest { network, name, public_key: key.public().text().to_string(), duration };
-    let answer: Value = client.post_json(PATH, &request).await?;
-    let guest: Guest = gojson::from_value(&answer["Guest"]).map_err(CliError::bad_response)?;
-    let (host, port) =
-        (endpoint.as_deref().unwrap_or(at(&answer, "/NodeAddr")), number(&answer, "/Port"));
+    let InvitedGuest { guest, node_key, node_addr, port } =
+        client.post_json(PATH, &request).await?;
+    let host = endpoint.as_deref().unwrap_or(&node_addr);
     let endpoint = match host.trim_matches(['[', ']']).parse::<Ipv6Addr>() {
         Ok(address) => format!("[{address}]:{port}"),
         Err(_) if host.contains(':') => host.to_owned(),
@@ -37,7 +34,7 @@ pub(crate) async fn invite(
         "{name} is invited to {network}; expires: {}. Firewalls must admit UDP to {endpoint}.",
         end(&guest)
     );
-    let peer = at(&answer, "/NodeKey").parse().map_err(CliError::bad_response)?;
+    let peer = node_key.parse().map_err(CliError::bad_response)?;
     // Many systems ask for a name without a dot only within a search domain.
     let domain = guest.search_domain.as_ref().unwrap_or(network);
     let dns = vec![guest.name_server.to_string(), domain.clone()];

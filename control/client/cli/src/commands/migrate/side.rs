@@ -10,6 +10,7 @@ use crate::{
 use chrono::DateTime;
 use futures_util::future::join_all;
 use serde_json::Value;
+use shoal_model::api::NodeVolumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The objects of one daemon, as its API describes them.
@@ -96,8 +97,9 @@ impl Side {
         let others = self.nodes.iter().map(hostname).filter(|host| *host != self.hostname);
         let listed = join_all(others.map(|host| async move {
             let path = format!("/shoal/nodes/{}/volumes", escape(host));
-            let found = supported(client.get::<Value>(&path).await).map_err(|e| e.to_string());
-            (host.to_owned(), found.map(|found| list(&found, "/Volumes").to_vec()))
+            let found =
+                supported(client.get::<NodeVolumes>(&path).await).map_err(|e| e.to_string());
+            (host.to_owned(), found.map(|found| found.volumes))
         }));
         self.node_volumes = listed.await.into_iter().collect();
     }

@@ -11,9 +11,8 @@ use crate::{
     text::{self, size},
 };
 use hyper::{Response, body::Incoming};
-use serde_json::Value;
 use shoal_common::transfers::Resumption;
-use shoal_model::ErrorCode;
+use shoal_model::{ErrorCode, api::PausedUpload};
 use std::{
     collections::BTreeSet,
     io::{self, Write},
@@ -161,8 +160,8 @@ impl Upload {
 
     /// Asks how many bytes the daemon has. Docker's daemon responds that the archive is empty.
     async fn pause(&self) -> CliResult<Option<u64>> {
-        let response: Value = self.client.ask(&format!("{PATH}&pause=1")).await?;
-        Ok(response["Received"].as_u64())
+        let PausedUpload { received } = self.client.ask(&format!("{PATH}&pause=1")).await?;
+        Ok(received)
     }
 
     /// Sends the archive, or its rest, and shows the progress. `written` is how far it has come.

@@ -4,29 +4,19 @@ use crate::{
     client::Client,
     error::{CliError, CliResult},
 };
-use serde::Deserialize;
 use shoal_model::{
     ErrorCode,
+    api::AcceptedDeployment,
     previews::{self, Preview},
 };
-use shoal_policy::Cuts;
 use shoal_stack_plan::{Cluster, Spec as _};
 use std::collections::BTreeMap;
-
-/// What the manager says about a deployment that it would accept.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct Verdict {
-    /// By the services' full names.
-    pub(super) services: BTreeMap<String, Preview>,
-    pub(super) cuts: Cuts,
-}
 
 pub(super) async fn run(
     deployment: &Deployment<'_>,
     cluster: &Cluster,
     changes: &previews::Deployment,
-) -> CliResult<Verdict> {
+) -> CliResult<AcceptedDeployment> {
     let Deployment { client, output, .. } = deployment;
     match client.post("/shoal/services/check", changes).await {
         // The leader still checks each change when it is made.
@@ -42,7 +32,10 @@ pub(super) async fn run(
         }
         response => return serde_json::from_slice(&response?).map_err(CliError::bad_response),
     }
-    Ok(Verdict { services: preview_each(client, cluster, changes).await?, ..Verdict::default() })
+    Ok(AcceptedDeployment {
+        services: preview_each(client, cluster, changes).await?,
+        ..AcceptedDeployment::default()
+    })
 }
 
 /// Takes one request for each service.

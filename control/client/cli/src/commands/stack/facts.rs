@@ -17,7 +17,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_bind_mounts::Survey;
 use shoal_labels::RUN_OF;
-use shoal_model::{DependencyKind, NodeAbilities, Timestamp, docker, gojson, stacks::Revision};
+use shoal_model::{
+    DependencyKind, NodeAbilities, Timestamp, api::DependencyPreview, docker, gojson,
+    stacks::Revision,
+};
 use shoal_stack_plan::{
     Cluster, Comparison, LiveService, LiveTask, Request, Spec as _, StoredFile,
 };
@@ -219,10 +222,10 @@ async fn survey(client: &Client, request: &Request, cluster: &Cluster) -> CliRes
 
 async fn is_same(client: &Client, asked: &Comparison<'_>) -> CliResult<bool> {
     let path = format!("/shoal/{}s/{}/preview", asked.stored.kind, asked.stored.id);
-    match client.post_json::<Value>(&path, &asked.wanted).await {
+    match client.post_json::<DependencyPreview>(&path, &asked.wanted).await {
         // Without that route, only a new version is sure to have the content.
         Err(error) if error.is_not_found() => Ok(false),
-        response => Ok(response?["Same"] == true),
+        response => Ok(response?.same),
     }
 }
 

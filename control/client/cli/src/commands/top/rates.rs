@@ -1,23 +1,6 @@
 //! Rates per second, from two states of the nodes' load balancers. Pure.
-use serde::Deserialize;
-use shoal_model::{BackendState, BalancedTask, Balancer};
+use shoal_model::{BackendState, BalancedTask, Balancer, api::Balancers};
 use std::{collections::BTreeMap, ops::AddAssign};
-
-/// The load balancers of the nodes.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct States {
-    /// By the ids of the nodes.
-    pub(super) balancers: BTreeMap<String, Balancer>,
-    pub(super) missing: Vec<Missing>,
-}
-
-/// A node that has not answered.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Missing {
-    pub(super) node: String,
-}
 
 /// Rates of a task or a service.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
@@ -92,7 +75,7 @@ pub(super) struct Rates {
 
 impl Rates {
     /// The sum of all nodes. Each has its own counters and its own clock.
-    pub(super) fn of_all(before: &States, now: &States) -> Rates {
+    pub(super) fn of_all(before: &Balancers, now: &Balancers) -> Rates {
         let missing = now.missing.iter().map(|missing| missing.node.clone()).collect();
         let mut sum = Rates { missing, ..Rates::default() };
         let mut services = BTreeMap::<String, (Rate, BTreeMap<String, TaskRate>)>::new();

@@ -1,16 +1,15 @@
 //! What `top` asks the daemon for.
-use super::rates::States;
 use crate::{
     client::Client,
     commands::{balancer::supported, requests},
     error::{CliError, CliResult},
 };
-use shoal_model::Balancer;
+use shoal_model::{Balancer, api::Balancers};
 use shoal_routes::RequestOverview;
 
 /// The load balancers of all nodes. Unless `is_local`: then, and at a daemon that is no manager,
 /// its own.
-pub(super) async fn states(client: &Client, is_local: bool) -> CliResult<States> {
+pub(super) async fn states(client: &Client, is_local: bool) -> CliResult<Balancers> {
     if !is_local {
         match client.get("/shoal/balancers").await {
             Err(CliError::Daemon { .. }) => {}
@@ -18,7 +17,7 @@ pub(super) async fn states(client: &Client, is_local: bool) -> CliResult<States>
         }
     }
     let own: Balancer = supported(client.get("/shoal/balancer").await)?;
-    Ok(States { balancers: [(String::new(), own)].into(), missing: Vec::new() })
+    Ok(Balancers { balancers: [(String::new(), own)].into(), missing: Vec::new() })
 }
 
 /// The requests of the cluster or of one service, or why they are not known.

@@ -7,9 +7,8 @@ use crate::{
     commands::Parsed,
     text::{at, list, number},
 };
-use serde::Serialize;
 use serde_json::{Value, json};
-use shoal_model::DependencyKind;
+use shoal_model::{DependencyKind, api::ImportedCertificate};
 use shoal_routes::Settings;
 use std::{collections::BTreeMap, path::Path};
 use zeroize::Zeroizing;
@@ -45,7 +44,7 @@ pub(super) struct Plan {
     pub(super) settings: Settings,
     /// Configs and secrets to create.
     pub(super) stored: Vec<Stored>,
-    pub(super) certificates: Vec<Certificate>,
+    pub(super) certificates: Vec<ImportedCertificate>,
     /// A service without tasks, which keeps the labels of Traefik's own service.
     pub(super) keeper: Option<Value>,
     /// Entry points whose port in Traefik's tasks is not the proxy's: name, that port, the proxy's.
@@ -63,13 +62,6 @@ pub(super) struct Stored {
     /// The file or variable that it is made of.
     pub(super) origin: String,
     pub(super) content: Zeroizing<Vec<u8>>,
-}
-
-#[derive(Serialize)]
-pub(super) struct Certificate {
-    pub(super) resolver: String,
-    pub(super) chain: String,
-    pub(super) key: Zeroizing<String>,
 }
 
 /// A plan in the making.

@@ -1,5 +1,5 @@
 //! Traefik's resolvers, with their certificates. Pure.
-use super::plan::{Certificate, Plan, Reading};
+use super::plan::{Plan, Reading};
 use crate::{
     args::ResolverAdd,
     commands::{
@@ -9,6 +9,7 @@ use crate::{
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde::Deserialize;
+use shoal_model::api::ImportedCertificate;
 use shoal_routes::{Challenge, DEFAULT_RESOLVER, Resolver};
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
@@ -207,7 +208,11 @@ impl Reading<'_> {
         };
         for Kept { certificate, key } in kept.unwrap_or_default() {
             let (chain, key) = (pem(&certificate)?, pem(&key)?.into());
-            self.plan.certificates.push(Certificate { resolver: resolver.to_owned(), chain, key });
+            self.plan.certificates.push(ImportedCertificate {
+                resolver: resolver.to_owned(),
+                chain,
+                key,
+            });
         }
         Ok(())
     }

@@ -1,15 +1,19 @@
 //! `stack history`. The daemon compares the revisions, so the values of variables never get here.
-use super::{path, why_unsupported};
+use super::{get, path, why_unsupported};
 use crate::{
     client::Client,
     commands::inspect::template,
     error::{CliError, CliResult},
     table::Table,
-    text::{at, list, utc},
+    text::utc,
 };
-use serde::Deserialize;
-use serde_json::Value;
-use shoal_model::stacks::{History, Revision};
+use serde_json::json;
+use shoal_model::{
+    api::StackHistory,
+    docker::Mount,
+    stacks::{History, Revision, RevisionReport},
+};
+use std::collections::{BTreeMap, BTreeSet};
 
 const COLUMNS: [(&str, &str); 6] = [
     ("REVISION", "Revision"),
@@ -34,33 +38,34 @@ pub(crate) async fn run(
     format: Option<&str>,
 ) -> CliResult<()> {
     let revisions = format!("{}/revisions", path(stack));
-    let listing =
-        client.get::<Value>(&revisions).await.map_err(|error| match why_unsupported(&error) {
+    let StackHistory { history, grants } =
+        get(client, &revisions).await.map_err(|error| match why_unsupported(&error) {
             Some(reason) => CliError::io("this cluster keeps no histories", reason),
             None => error,
         })?;
-    if list(&listing, "/Revisions").is_empty() {
+    if history.revisions.is_empty() {
         return Err(CliError::usage(format!("nothing found in stack: {stack}")));
     }
     match numbers {
-        [] => print_list(&listing, format),
+        [] => print_list(&history, format),
         [number] => {
-            let revision: Value = client.get(&format!("{revisions}/{number}")).await?;
+            let revision: Revision<RevisionReport> =
+                get(client, &format!("{revisions}/{number}")).await?;
             match template(format)? {
-                Some(template) => println!("{}", template.render(&revision)?),
-                None => print_revision(&revision, list(&listing, "/Grants"))?,
+                Some(template) => println!("{}", template.render(&json!(revision))?),
+                None => print_revision(&revision, &grants)?,
             }
             Ok(())
         }
         [from, to, ..] => {
-            let revision: Value = client.get(&format!("{revisions}/{to}?from={from}")).await?;
-            print_changes(&revision["Content"], format)
+            let revision: Revision<RevisionReport> =
+                get(client, &format!("{revisions}/{to}?from={from}")).await?;
+            print_changes(&revision.content, format)
         }
     }
 }
 
-fn print_list(listing: &Value, format: Option<&str>) -> CliResult<()> {
-    let history = History::deserialize(listing).map_err(CliError::bad_response)?;
+fn print_list(history: &History, format: Option<&str>) -> CliResult<()> {
     let mut table = Table::of(&COLUMNS, &["Finished"]);
     for revision in &history.revisions {
         table.row(vec![
@@ -76,43 +81,45 @@ fn print_list(listing: &Value, format: Option<&str>) -> CliResult<()> {
     table.print_as(format)
 }
 
-fn print_revision(response: &Value, grants: &[Value]) -> CliResult<()> {
-    let revision = Revision::<Value>::deserialize(response).map_err(CliError::bad_response)?;
+fn print_revision(revision: &Revision<RevisionReport>, grants: &[Mount]) -> CliResult<()> {
     println!("Revision:  {}", revision.number);
     println!("Result:    {}", revision.outcome.as_str());
-    println!("Author:    {}", author(&revision));
+    println!("Author:    {}", author(revision));
     println!("Started:   {}", utc(revision.started));
     if let Some(finished) = revision.finished {
         println!("Finished:  {}", utc(finished));
     }
-    println!("Source:    {}", source(&revision));
+    println!("Source:    {}", source(revision));
     let report = &revision.content;
-    for (object, fields) in report["Objects"].as_object().into_iter().flatten() {
+    for (object, fields) in &report.objects {
         println!("\n{object}");
-        print_fields(fields, &report["Nodes"]);
+        print_fields(fields, &report.nodes);
     }
     if !grants.is_empty() {
         println!("\nThe stack's deployers may now mount:");
     }
     for grant in grants {
-        let mode = if grant["ReadOnly"] == true { " (read-only)" } else { "" };
-        println!("  {}{mode}", at(grant, "/Source"));
+        let mode = if grant.read_only == Some(true) { " (read-only)" } else { "" };
+        println!("  {}{mode}", grant.source.as_deref().unwrap_or_default());
     }
-    if let Some(from) = report["From"].as_u64() {
+    if let Some(from) = report.from {
         println!("\nChanges since revision {from}:");
         print_changes(report, None)?;
     }
     Ok(())
 }
 
-fn print_fields(fields: &Value, nodes: &Value) {
+fn print_fields(
+    fields: &BTreeMap<String, Option<String>>,
+    nodes: &BTreeMap<String, BTreeSet<String>>,
+) {
     let mut variables = Vec::new();
-    for (name, value) in fields.as_object().into_iter().flatten() {
+    for (name, value) in fields {
         variables.extend(name.strip_prefix("Env."));
-        let Some(value) = value.as_str() else { continue };
-        match nodes[value].as_array() {
+        let Some(value) = value else { continue };
+        match nodes.get(value) {
             Some(hosts) if name.starts_with("Data ") => {
-                let hosts = Vec::from_iter(hosts.iter().filter_map(Value::as_str));
+                let hosts = Vec::from_iter(hosts.iter().map(String::as_str));
                 println!("  {name}: {value} on {}", hosts.join(", "));
             }
             _ => println!("  {name}: {value}"),
@@ -123,16 +130,21 @@ fn print_fields(fields: &Value, nodes: &Value) {
     }
 }
 
-fn print_changes(report: &Value, format: Option<&str>) -> CliResult<()> {
-    let changes = list(report, "/Changes");
+fn print_changes(report: &RevisionReport, format: Option<&str>) -> CliResult<()> {
+    let changes = &report.changes;
     if changes.is_empty() && format.is_none() {
         println!("No differences");
         return Ok(());
     }
     let mut table = Table::of(&CHANGE_COLUMNS, &[]);
     for change in changes {
-        let cells = CHANGE_COLUMNS.iter().map(|(_, key)| at(change, &format!("/{key}")).to_owned());
-        table.row(cells.collect());
+        table.row(vec![
+            change.object.clone(),
+            change.field.clone(),
+            change.change.as_str().to_owned(),
+            change.before.clone().unwrap_or_default(),
+            change.after.clone().unwrap_or_default(),
+        ]);
     }
     table.print_as(format)
 }

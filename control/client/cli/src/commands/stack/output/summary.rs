@@ -14,10 +14,14 @@ use crate::{
     table::Table,
     text::{at, list, number, sort_by_name},
 };
-use serde::Deserialize;
 use serde_json::Value;
 use shoal_labels::{HTTP_HOST, TRAEFIK_ENABLE, parse_traefik_flag};
-use shoal_model::{ProtocolFeature, docker::Mount, gojson};
+use shoal_model::{
+    ProtocolFeature,
+    api::{HostConflict, HostConflicts},
+    docker::Mount,
+    gojson,
+};
 use shoal_routes::{Reach, ServiceLabels};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,23 +33,6 @@ pub(super) struct Deployed {
     services: Vec<Value>,
     tasks: Vec<Value>,
     nodes: Vec<Value>,
-    conflicts: Vec<HostConflict>,
-}
-
-/// A host of a service that another service also asks for.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct HostConflict {
-    service: String,
-    host: String,
-    /// Whether the other gets all its requests.
-    is_lost: bool,
-    message: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct HostConflicts {
     conflicts: Vec<HostConflict>,
 }
 

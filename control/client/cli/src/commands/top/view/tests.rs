@@ -1,9 +1,7 @@
-use super::{
-    super::rates::{Missing, States},
-    *,
-};
+use super::*;
 use shoal_model::{
     BalancedResponses, BalancedService, BalancedTask, BalancedTraffic, Balancer, Timestamp,
+    api::{Balancers, MissingNode},
 };
 use shoal_routes::{Figures, PairFigures, TaskFigures};
 
@@ -137,9 +135,9 @@ fn the_busiest_pair_and_the_slowest_task_come_first() {
 
 #[test]
 fn nodes_add_up_and_one_that_is_new_brings_no_rate_of_its_past() {
-    let states = |all: Vec<(&str, Balancer)>| States {
+    let states = |all: Vec<(&str, Balancer)>| Balancers {
         balancers: all.into_iter().map(|(id, state)| (id.to_owned(), state)).collect(),
-        missing: vec![Missing { node: "delta".into() }],
+        missing: vec![MissingNode { node: "delta".into(), reason: "it is down".into() }],
     };
     let before = states(vec![("a", balancer(10, 100)), ("b", balancer(50, 0))]);
     let mut avoiding = balancer(51, 5);
@@ -192,7 +190,7 @@ fn database(seconds: u64, slow_micros: u64) -> Balancer {
 }
 
 fn database_rates() -> Rates {
-    let states = |seconds| States {
+    let states = |seconds| Balancers {
         balancers: [
             ("a".to_owned(), database(seconds, 100_000)),
             ("b".to_owned(), database(seconds, 300_000)),
