@@ -13,9 +13,9 @@ use axum::{Extension, Router, body::Body, extract::State};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use shoal_common::{spawn_blocking, spawn_to_end};
-use shoal_decisions::conversion::occupants;
+use shoal_decisions::conversion::{self, occupants};
 use shoal_model::{
-    ControlCall, Node, NodeState, VolumeCall,
+    ControlCall, Node, NodeState, Timestamp, VolumeCall,
     data::{Conversion, ConversionStep, ConvertRequest, Converted, NodeId},
 };
 use std::time::Duration;
@@ -64,6 +64,9 @@ async fn direct(
 ) -> Result<Converted, ApiError> {
     let _turn = TURN.lock().await;
     let begin = ConversionStep::Begin(request);
+    // Released clients get 409 here, and the leader would respond with 400.
+    let checked = ctx.read(|state| conversion::step(state, &begin, Timestamp::default()))?;
+    checked.map_err(|error| ApiError::conflict(error.to_string()))?;
     let attempt = step(ctx, begin).await?;
     if attempt.is_finished {
         let node =
