@@ -106,7 +106,7 @@ pub(crate) fn layouts(root: &Path, except: Option<&Path>) -> Result<Vec<PathBuf>
 }
 
 /// Directories of the other layouts in `root` whose programs are attached. Removes those without
-/// any: they only have connections that were kept for an earlier version.
+/// any: 0.6.0 leaves such a directory at its exit, for a downgrade.
 pub(crate) fn former_layouts(root: &Path, dir: &Path) -> Result<Vec<PathBuf>, LbError> {
     let mut attached = Vec::new();
     for other in layouts(root, Some(dir))? {

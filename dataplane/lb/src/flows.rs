@@ -6,7 +6,7 @@ mod listing;
 mod moving;
 mod sweeper;
 
-pub(crate) use former::{add_interfaces, keep_for_earlier, share};
+pub(crate) use former::{add_interfaces, share};
 pub use listing::{FlowKind, TrackedFlow};
 pub(crate) use listing::{datagram_vips, tracked};
 pub(crate) use moving::{Step, provide};

@@ -654,21 +654,4 @@ impl Lb {
     pub fn datagram_vips(&self) -> Result<BTreeMap<u64, Vec<SocketAddr>>, LbError> {
         flows::datagram_vips(&self.dir)
     }
-
-    /// Prepares for the next daemon, which may be of the version before. Its overlay engine may not
-    /// know [labels](shoal_maps::Label), and it looks for open connections in another directory.
-    ///
-    /// # Errors
-    /// When a map cannot be written or pinned.
-    pub fn prepare_for_next_daemon(&mut self) -> Result<(), LbError> {
-        self.restore_pins()?;
-        // The next table contains the key again.
-        self.current = None;
-        self.maps.clear_label_key()?;
-        match self.former.is_empty() {
-            true => flows::keep_for_earlier(&self.root, &self.dir),
-            // The programs of the other version are still in use.
-            false => Ok(()),
-        }
-    }
 }

@@ -260,13 +260,6 @@ impl Maps {
         xdp::words(&mut self.direct_ports, "XDP_PORTS", &ports, &new.port_words())
     }
 
-    /// Makes the programs encapsulate packets themselves, whatever the overlay engine can do.
-    pub(crate) fn clear_label_key(&mut self) -> Result<(), LbError> {
-        let config = self.config.get(&0, 0).map_err(failed("read", "CONFIG"))?;
-        let config = NodeConfig { label_key: 0, ..config };
-        self.config.set(0, &config, 0).map_err(failed("write", "CONFIG"))
-    }
-
     /// Reads all contents.
     ///
     /// # Errors

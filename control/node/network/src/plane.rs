@@ -295,15 +295,14 @@ impl Plane {
         drop(self.lb.lock().take());
     }
 
-    /// Prepares the records and the load balancer for the next daemon, which may be of an earlier
-    /// version.
+    /// Restores the records and pins by which the next daemon finds what this one has set up.
     pub(crate) fn prepare_for_next_daemon(&self) {
         if let Err(error) = self.restore_files() {
             tracing::warn!("the next daemon may not find all containers: {error:#}");
         }
-        let prepared = self.lb.lock().as_mut().map(Lb::prepare_for_next_daemon);
+        let prepared = self.lb.lock().as_mut().map(Lb::restore_pins);
         if let Some(Err(error)) = prepared {
-            tracing::warn!(%error, "an earlier version could not take over open connections");
+            tracing::warn!(%error, "the next daemon may not find the open connections");
         }
     }
 

@@ -4,18 +4,14 @@
 //! former version's maps in its own directory, too. That is possible as long as the entries have
 //! the same form.
 use super::{FLOWS, HALF_OPEN, TABLES, visit};
-use crate::{
-    LbError, bpffs,
-    maps::{SHAPES, failed},
-    raw_map::{Definition, RawMap},
-};
+use crate::{LbError, bpffs, maps::failed};
 use aya::maps::{HashMap, Map, MapData, MapError, MapInfo};
 use shoal_maps::{
     Address, Affinity, AffinityKey, ExpectedReplyKey, Flow, FlowAction, FlowKey, LAYOUT_VERSION,
     UdpForward, UdpForwardKey, UdpReverse, UdpReverseKey,
 };
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
@@ -35,26 +31,6 @@ const SHARED: [(&str, usize, usize); 6] = [
     ("EXPECTED_REPLY", size_of::<ExpectedReplyKey>(), size_of::<u64>()),
 ];
 
-/// Other maps that the previous version reuses, because it would not refill them immediately.
-const ALSO_KEPT: [&str; 16] = [
-    "ANSWERS",
-    "BANS",
-    "CLIENT_LISTS",
-    "CLIENT_RULES",
-    "HTTP_FILTER",
-    "HTTP_PORTS",
-    "LISTENERS",
-    "PLAIN_CONFIG",
-    "PLAIN_NODES",
-    "PLAIN_OWNERS",
-    "PLAIN_PEERS",
-    "PLAIN_SUBNETS",
-    "PROXY_CGROUP",
-    "RESOLVED",
-    "SEEN",
-    "WATCHES",
-];
-
 /// Pins the connections' maps of the newest former layout in `dir`. Maps that `dir` has stay.
 pub(crate) fn share(former: &[PathBuf], dir: &Path) -> Result<(), LbError> {
     let version = |path: &PathBuf| {
@@ -63,34 +39,6 @@ pub(crate) fn share(former: &[PathBuf], dir: &Path) -> Result<(), LbError> {
     };
     let newest = former.iter().filter_map(|path| Some((version(path)?, path))).max();
     newest.map_or(Ok(()), |(_, newest)| pin_again(newest, dir))
-}
-
-/// Pins the connections' maps of `dir` where the version before looks for its own, in case that it
-/// runs next. A daemon of this version removes them.
-pub(crate) fn keep_for_earlier(root: &Path, dir: &Path) -> Result<(), LbError> {
-    let Some(earlier) = (FIRST..LAYOUT_VERSION).next_back() else { return Ok(()) };
-    let earlier = root.join(format!("v{earlier}"));
-    fs::create_dir_all(&earlier).map_err(bpffs::failed("make", &earlier))?;
-    for name in SHARED.map(|(name, ..)| name).into_iter().chain(ALSO_KEPT) {
-        let target = earlier.join(name);
-        if target.exists() || !dir.join(name).exists() {
-            continue;
-        }
-        let map = RawMap::open(&dir.join(name), name)?;
-        // That version accepts only maps of the full size, apart from `FLOWS`.
-        match SHAPES.iter().find(|shape| shape.name == name && name != FLOWS) {
-            Some(shape) if shape.entries != map.definition().entries => {
-                if map.count()? > 0 {
-                    let full = Definition { entries: shape.entries, ..map.definition() };
-                    let copy = RawMap::create(name, full)?;
-                    map.copy_to(&copy, 0)?;
-                    copy.pin(&target)?;
-                }
-            }
-            _ => map.pin(&target)?,
-        }
-    }
-    Ok(())
 }
 
 fn pin_again(from: &Path, to: &Path) -> Result<(), LbError> {

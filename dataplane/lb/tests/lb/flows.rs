@@ -114,24 +114,6 @@ fn connections_outlive_a_change_of_the_layout() {
 }
 
 #[test]
-fn an_earlier_version_finds_the_connections_that_this_one_leaves() {
-    bench("earlier", |bench| {
-        let mut lb = open(bench, 4_096);
-        table(bench, "FLOWS").insert(&key(1), &flow(THEN), 0).unwrap();
-        lb.prepare_for_next_daemon().unwrap();
-        drop(lb);
-        let earlier = bench.config.bpf_root.join(format!("v{}", LAYOUT_VERSION - 1));
-        let flows = MapData::from_pin(earlier.join("FLOWS")).unwrap();
-        let flows: HashMap<_, FlowKey, Flow> = Map::LruHashMap(flows).try_into().unwrap();
-        assert_eq!(flows.get(&key(1), 0).unwrap(), flow(THEN));
-        // This version runs again.
-        drop(open(bench, 4_096));
-        assert!(!earlier.exists());
-        assert!(table(bench, "FLOWS").get(&key(1), 0).is_ok());
-    });
-}
-
-#[test]
 fn expired_connections_are_not_counted() {
     bench("expired", |bench| {
         let lb = open(bench, 4_096);

@@ -238,7 +238,7 @@ fn the_tables_grow_with_the_cluster_and_shrink_at_the_next_upgrade() {
 }
 
 #[test]
-fn a_half_full_cache_grows_and_the_version_before_gets_it_at_full_size() {
+fn a_half_full_cache_grows_and_keeps_its_entries() {
     bench("cache", |bench| {
         let sockets = |dir: PathBuf| -> HashMap<_, UdpForwardKey, UdpForward> {
             Map::LruHashMap(MapData::from_pin(dir.join("UDP_FORWARD")).unwrap()).try_into().unwrap()
@@ -251,14 +251,9 @@ fn a_half_full_cache_grows_and_the_version_before_gets_it_at_full_size() {
             let key = UdpForwardKey { socket, ..UdpForwardKey::default() };
             cache.insert(&key, &UdpForward::default(), 0).unwrap();
         }
-        lb.prepare_for_next_daemon().unwrap();
-        let earlier = bench.config.bpf_root.join("v8");
-        assert_eq!(MapInfo::from_pin(earlier.join("UDP_FORWARD")).unwrap().max_entries(), 65_536);
         assert_eq!([(); 2].map(|()| resize(&mut lb)), [true, false]);
         assert!(info(bench, "UDP_FORWARD").max_entries() > small);
-        for dir in [earlier, dir(bench)] {
-            assert_eq!(sockets(dir).keys().count(), small as usize / 2);
-        }
+        assert_eq!(sockets(dir(bench)).keys().count(), small as usize / 2);
     });
 }
 
