@@ -126,7 +126,7 @@ pub(crate) async fn hand_over(
 ) -> io::Result<()> {
     // Locked, so that the table does not change: the other process reads it from the disk.
     let mut state = process.state.lock().await;
-    process.save_whole(&mut state);
+    process.save(&mut state);
     let engine_state = process.engine.hand_over().map_err(io::Error::other)?;
     let (engine, descriptors) = engine_state.map(|e| (e.engine, e.descriptors)).unzip();
     let tasks = state.servers.sockets().map(|(key, _)| key).collect();

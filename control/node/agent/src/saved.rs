@@ -185,17 +185,6 @@ impl SavedAssignment {
     }
 }
 
-impl Drop for SavedAssignment {
-    /// The next daemon may be of an earlier version, which reads no journal.
-    fn drop(&mut self) {
-        if self.journal.path().is_some_and(Path::exists)
-            && let Some(last) = self.assignment.take()
-        {
-            self.write(&last);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_a_large_assignment_leave_its_file_alone_until_the_daemon_ends() {
+    fn changes_of_a_large_assignment_leave_its_file_alone() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("assignment.json");
         let (mut saved, mut all) = (SavedAssignment::new(file.clone()), NodeAssignment::default());
@@ -258,6 +247,6 @@ mod tests {
             assert!(*first.get_or_insert(content.clone()) == content);
         }
         drop(saved);
-        assert!(fs::read(&file).unwrap() == serde_json::to_vec(&all).unwrap());
+        assert!(*load_assignment(&file).unwrap() == all);
     }
 }

@@ -170,12 +170,6 @@ impl Process {
         (state.is_saved, state.last_save) = (true, Some(Instant::now()));
     }
 
-    /// Saves the table for a process that may be of an earlier version, which reads no journal.
-    pub(crate) fn save_whole(&self, state: &mut Applied) {
-        state.is_saved &= state.journal.path().is_none();
-        self.save(state);
-    }
-
     /// Switches to the host's present resolvers. After a boot they may come later than the last
     /// table.
     pub(super) fn follow_host(&self, state: &mut Applied) {
@@ -246,7 +240,7 @@ mod tests {
     use shoal_dns::NameServerState;
     use shoal_links::{Links, NetNs};
     use shoal_overlay::{EngineConfig, PrivateKey};
-    use std::{fs, os::unix::fs::symlink, process::Command, sync::Arc};
+    use std::{os::unix::fs::symlink, process::Command, sync::Arc};
     use tokio::sync::{Mutex, Notify, mpsc, watch};
 
     const MTU: u32 = 1_420;
@@ -358,13 +352,9 @@ mod tests {
             assert_eq!(process.state.lock().await.table, *second);
             assert!(process.apply_change(Some(number), change()).await.is_err(), "it is outdated");
             process.apply_change(Some(next), second.change_to(third)).await.unwrap();
-            let mut state = process.state.lock().await;
+            let state = process.state.lock().await;
             assert!(state.journal.path().is_some());
             assert!(read(&process.table_file).unwrap() == *third);
-            process.save_whole(&mut state);
-            let saved: NetTable =
-                serde_json::from_slice(&fs::read(&process.table_file).unwrap()).unwrap();
-            assert_eq!(saved, *third);
         };
         in_namespace(&namespace, test);
     }
