@@ -169,14 +169,12 @@ groups:
           description: "`shoal top --requests {{ $labels.service }}` on a manager shows them by task."
 
       # Less than a week and less than a sixth of the lifetime is left. Renewal begins at a third, so it is overdue.
-      # A 0.4.0 leader reports no start time.
       - alert: ShoalCertificateEnds
         expr: >-
           max by (name) (shoal_http_certificate_end_seconds) - time()
           and max by (name) (
             shoal_http_certificate_end_seconds
               - clamp_max((shoal_http_certificate_end_seconds - shoal_http_certificate_start_seconds) / 6, 604800)
-            or shoal_http_certificate_end_seconds - 604800
           ) - time() < 0
         for: 1h
         labels: { severity: critical }

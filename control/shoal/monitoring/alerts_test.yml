@@ -221,8 +221,12 @@ tests:
         values: "0+10x20"
       - series: 'shoal_http_requests_total{router="blog", service="blog_web", code="404"}'
         values: "0+50x20"
+      - series: 'shoal_http_certificate_start_seconds{name="shop.example"}'
+        values: "-7686000x70"
       - series: 'shoal_http_certificate_end_seconds{name="shop.example"}'
         values: "90000x70"
+      - series: 'shoal_http_certificate_start_seconds{name="blog.example"}'
+        values: "-5184000x70"
       - series: 'shoal_http_certificate_end_seconds{name="blog.example"}'
         values: "2592000x70"
       # Six-day certificates: a new one, and one whose renewal is overdue.
