@@ -44,7 +44,7 @@ pub struct HeldFile {
 }
 
 /// The file that was at `path`, in all processes of this mount namespace with an argument that
-/// contains `word`. It reads every process's command line, which takes milliseconds.
+/// contains `word`. It looks at every process, so call it only if the file is missing.
 pub fn holders(path: &Path, word: &str) -> io::Result<Vec<HeldFile>> {
     let own_mounts = fs::read_link("/proc/self/ns/mnt")?;
     let has_word = |argument: &OsString| argument.to_string_lossy().contains(word);
@@ -52,9 +52,12 @@ pub fn holders(path: &Path, word: &str) -> io::Result<Vec<HeldFile>> {
     for entry in fs::read_dir("/proc")? {
         let entry = entry?;
         let Ok(pid) = entry.file_name().to_string_lossy().parse::<u32>() else { continue };
-        // In another namespace, the same path is another node's or a container's.
-        if arguments_of(pid).is_some_and(|arguments| arguments.iter().any(has_word))
+        // The two links are cheaper to read than the arguments. Most processes are the kernel's
+        // threads, which have no program. In another namespace, the same path is another node's or a
+        // container's.
+        if fs::read_link(entry.path().join("exe")).is_ok()
             && fs::read_link(entry.path().join("ns/mnt")).is_ok_and(|mounts| mounts == own_mounts)
+            && arguments_of(pid).is_some_and(|arguments| arguments.iter().any(has_word))
         {
             found.extend(Pid::from_raw(pid.cast_signed()).and_then(|pid| held_by(pid, path)));
         }
