@@ -2,7 +2,10 @@
 //! thread ends with the process, and that closes the supervisor's pipe.
 //!
 //! A waiting supervisor only sleeps, so it needs no pings. The kernel reports its exit and its stop.
-use super::{NAME, Orders, SUPERVISOR, own_program, turn::Stamp};
+use super::{
+    NAME, Orders, SUPERVISOR, own_program,
+    turn::{self, Stamp},
+};
 use crate::arguments::DaemonArguments;
 use anyhow::{Context, Result};
 use rustix::{
@@ -44,6 +47,9 @@ struct Keeper {
 /// Replaces the last daemon's supervisor. The caller has locked the data root.
 pub(crate) fn start(arguments: &DaemonArguments) -> Result<()> {
     super::end(&arguments.exec_root)?;
+    if let Err(error) = turn::open_lock(&arguments.exec_root) {
+        tracing::debug!(%error, "the next daemon has to search for a supervisor");
+    }
     repairs::adopt(&arguments.exec_root);
     crate::logging::forget_saved_filter(&arguments.exec_root);
     let orders = Orders {

@@ -114,9 +114,13 @@ impl Turn {
     }
 }
 
+/// Creates the supervisor's lock without taking it. While it exists, [`end`] needs no search.
+pub(super) fn open_lock(exec_root: &Path) -> io::Result<File> {
+    File::options().create(true).append(true).mode(0o600).open(exec_root.join(OWN_LOCK))
+}
+
 fn lock(exec_root: &Path) -> io::Result<File> {
-    let path = exec_root.join(OWN_LOCK);
-    let lock = File::options().create(true).append(true).mode(0o600).open(path)?;
+    let lock = open_lock(exec_root)?;
     fcntl_lock(&lock, FlockOperation::LockExclusive)?;
     Ok(lock)
 }
