@@ -271,8 +271,8 @@ pub(crate) fn in_empty_namespace<T: Send>(job: impl FnOnce() -> T + Send) -> Opt
 /// Number of hash map entries read by one call.
 const BATCH: usize = 512;
 
-/// Calls a function for every entry of a hash map. Entries that change meanwhile may be missed or
-/// seen twice.
+/// Calls a function for every entry of a hash map, or of an array in its order. Entries of a hash map
+/// that change meanwhile may be missed or seen twice.
 pub(crate) fn entries<K: aya::Pod + Default, V: aya::Pod + Default>(
     map: &impl AsFd,
     each: &mut impl FnMut(&K, &V),

@@ -13,7 +13,7 @@ use crate::{
 };
 use aya::{
     Ebpf, Pod,
-    maps::{Array, MapData},
+    maps::{Array, IterableMap as _, MapData},
     programs::{Xdp, XdpMode, links::FdLink},
 };
 use shoal_maps::{XdpConfig, XdpTask};
@@ -199,13 +199,21 @@ pub(crate) fn detach(dir: &Path, except: Option<&str>) -> Result<(), LbError> {
     Ok(())
 }
 
-/// Writes the words that differ; all if the old ones are unknown.
+/// Writes the words that differ. `old` is empty if it is unknown.
 pub(crate) fn words<T: BorrowMut<MapData>>(
     map: &mut Array<T, u64>,
     name: &'static str,
     old: &[u64],
     new: &[u64],
 ) -> Result<(), LbError> {
+    let mut present = Vec::new();
+    if old.is_empty() {
+        // Nearly all words are 0, and one call reads hundreds of them.
+        let mut push = |_: &u32, word: &u64| present.push(*word);
+        kernel::entries(map.map().fd(), &mut push)
+            .map_err(|error| failed("read", name)(error.into()))?;
+    }
+    let old = if old.is_empty() { &present } else { old };
     for (index, word) in (0..).zip(new) {
         if old.get(index as usize) != Some(word) {
             map.set(index, word, 0).map_err(failed("write", name))?;
