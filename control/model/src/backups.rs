@@ -227,11 +227,12 @@ pub struct JobStatus {
 
 /// The backups, as the API shows them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct BackupOverview {
     /// The volumes by name, and then the state. Empty unless backups are enabled.
     pub series: Vec<SeriesStatus>,
     /// What the backups lack.
+    #[serde(default)]
     pub warnings: Vec<String>,
 }
 

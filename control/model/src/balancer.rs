@@ -160,7 +160,7 @@ fn any<T>(wanted: &[T], test: impl Fn(&T) -> bool) -> bool {
 
 /// State of a node's load balancer.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct Balancer {
     /// Time of this state, by this node's clock.
     pub time_nano: Timestamp,

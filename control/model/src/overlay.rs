@@ -15,7 +15,7 @@ const MAX_CLOCK_OFFSET: f64 = 5.0;
 
 /// The tunnel of one node.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct Overlay {
     /// Host name of the node.
     pub node: String,
@@ -27,10 +27,10 @@ pub struct Overlay {
     /// The other nodes.
     pub peers: Vec<OverlayPeer>,
     /// Whether the node lacks CPU time or bandwidth, and has slowed its probes down.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overloaded: bool,
     /// Why the node could not answer; empty if it could.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub error: String,
 }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 /// The answer to `GET /shoal/http`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Overview {
     /// `None` while the proxy is off.
     pub settings: Option<Settings>,

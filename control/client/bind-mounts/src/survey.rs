@@ -63,7 +63,7 @@ impl SurveyRequest {
 
 /// What the cluster has.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(rename_all = "PascalCase")]
 pub struct Survey {
     /// The manager that has responded.
     pub manager: NodeId,
@@ -95,14 +95,19 @@ pub struct Survey {
     /// The stack's services that have no task, and will get none.
     pub idle: BTreeSet<String>,
     /// Whether all managers apply the rules about data.
+    #[serde(default)]
     pub is_enforced: bool,
     /// What these rules say about the requested services.
+    #[serde(default)]
     pub dangers: Vec<Danger>,
     /// The requested services whose replicas will share one copy of each volume.
+    #[serde(default)]
     pub with_one_copy: BTreeSet<String>,
     /// The volumes that belong to other stacks, and so not to a Compose project of this name.
+    #[serde(default)]
     pub foreign: BTreeSet<DataId>,
     /// The last mounts of removed stacks whose project only has the same name.
+    #[serde(default)]
     pub namesakes: Vec<PastMount>,
 }
 
