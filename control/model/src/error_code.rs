@@ -2,6 +2,8 @@
 //! remain Docker's.
 mod wording;
 
+pub use wording::{UnfitResolver, exit_code_of_start};
+
 use crate::{ProtocolFeature, ProtocolLevel};
 
 /// The header with an error's code.

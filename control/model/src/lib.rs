@@ -109,7 +109,7 @@ pub use dependency::{
     Content, Dependency, DependencyKind, DependencySpec, MAX_CONFIG_SIZE, MAX_SECRET_SIZE, Payload,
     Reference, container_references, file_references, needs, references,
 };
-pub use error_code::{ERROR_HEADER, ErrorCode, ReceivedError};
+pub use error_code::{ERROR_HEADER, ErrorCode, ReceivedError, UnfitResolver, exit_code_of_start};
 pub use failure::{FETCHING_IMAGE, FailureCause, NODE_RESTARTED};
 pub use failures::{FAILURE_WINDOW, Failures, MAX_FAILURES};
 pub use findings::{

@@ -13,7 +13,7 @@ pub(super) fn code_of(status: u16, message: &str) -> Option<ErrorCode> {
         400 if begins("a check takes at most") || has("the request's body is longer than") => {
             ErrorCode::TooLarge
         }
-        400 if begins("resolver ") && has(" cannot order: ") => ErrorCode::ResolverUnfit,
+        400 if UnfitResolver::named_in(message).is_some() => ErrorCode::ResolverUnfit,
         403 if has(" needs the role ") => ErrorCode::RoleRequired,
         404 if message == "page not found" => ErrorCode::NoSuchRoute,
         404 if begins("No such image") => ErrorCode::NoSuchImage,
@@ -34,6 +34,37 @@ pub(super) fn code_of(status: u16, message: &str) -> Option<ErrorCode> {
         _ => return None,
     };
     Some(code)
+}
+
+/// Docker's exit code for a container that did not start: 127 for a command that does not exist, 126
+/// for one that cannot be run, 125 for all else. Docker's client finds these words in any error, so no
+/// code can replace them.
+pub fn exit_code_of_start(message: &str) -> u8 {
+    let has = |words: [&str; 2]| words.iter().any(|words| message.contains(words));
+    if has(["executable file not found", "no such file or directory"]) {
+        127
+    } else if has(["permission denied", "is a directory"]) {
+        126
+    } else {
+        125
+    }
+}
+
+/// What an error with the code [`ErrorCode::ResolverUnfit`] is about.
+#[derive(Clone, Copy, Debug)]
+pub struct UnfitResolver<'a> {
+    /// The resolver's name.
+    pub name: &'a str,
+    /// Why it cannot order certificates.
+    pub cause: &'a str,
+}
+
+impl<'a> UnfitResolver<'a> {
+    /// Finds the resolver that a message names.
+    pub fn named_in(message: &'a str) -> Option<Self> {
+        let (name, cause) = message.strip_prefix("resolver ")?.split_once(" cannot order: ")?;
+        Some(UnfitResolver { name, cause })
+    }
 }
 
 #[cfg(test)]

@@ -68,20 +68,9 @@ pub(crate) async fn run(client: &Client, run: Run) -> CliResult<u8> {
     }
 }
 
-/// Docker's exit codes: 127 for a command that does not exist, 126 for one that cannot be run, 125
-/// for all else. Docker's client finds these words in any error, so no code can replace them.
 fn failed(error: CliError) -> CliError {
     let text = error.to_string();
-    let has = |words: &[&str]| words.iter().any(|words| text.contains(words));
-    let missing = ["executable file not found", "no such file or directory"];
-    let code = if has(&missing) {
-        127
-    } else if has(&["permission denied", "is a directory"]) {
-        126
-    } else {
-        125
-    };
-    with_help(&text, "run", code)
+    with_help(&text, "run", shoal_model::exit_code_of_start(&text))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use crate::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use chrono::DateTime;
 use serde_json::Value;
-use shoal_model::ErrorCode;
+use shoal_model::{ErrorCode, UnfitResolver};
 use shoal_routes::{Challenge, RouteTable, ServiceLabels, ServiceNetwork, compile};
 
 /// Asks the leader, which also refuses settings that it would not take. It does not have the configs
@@ -35,13 +35,14 @@ pub(super) async fn routes(
 
 /// Takes the provider of the resolver that `refusal` names out of the plan, if it has one.
 pub(super) fn give_up(plan: &mut Plan, refusal: &str) -> bool {
-    let refused = refusal.strip_prefix("resolver ").and_then(|r| r.split_once(" cannot order: "));
-    let Some((name, why)) = refused else { return false };
+    let Some(UnfitResolver { name, cause }) = UnfitResolver::named_in(refusal) else {
+        return false;
+    };
     let resolver = plan.settings.resolvers.get_mut(name);
     let had_other =
         resolver.is_some_and(|one| std::mem::take(&mut one.challenge) != Challenge::Http);
     if had_other {
-        plan.lose_provider(name, why);
+        plan.lose_provider(name, cause);
     }
     had_other
 }
