@@ -29,12 +29,15 @@ pub(crate) fn bench(
 ) -> anyhow::Result<()> {
     let runs_kernel =
         |wanted: &str| name == "kernel" && part.as_deref().is_none_or(|part| part == wanted);
+    let is_start = name == "control" && part.as_deref() == Some("start");
     ensure!(
         earlier.is_none()
+            || is_start
             || runs_kernel("nodes")
             || name == "overlay" && part.as_deref() == Some("disturbed")
             || ["scale", "change", "databases"].contains(&name),
-        "only `kernel nodes`, `overlay disturbed`, `scale`, `change` and `databases` take --earlier"
+        "only `control start`, `kernel nodes`, `overlay disturbed`, `scale`, `change` and \
+         `databases` take --earlier"
     );
     let runs_daemons =
         name == "overlay" && matches!(part.as_deref(), Some("nat" | "lines" | "disturbed"));
@@ -42,10 +45,11 @@ pub(crate) fn bench(
     ensure!(
         prebuilt.is_none()
             || is_trouble
+            || is_start
             || runs_daemons
-            || ["footprint", "databases", "dns", "nodes", "runtime"].contains(&name),
-        "only `footprint`, `databases`, `dns`, `nodes`, `runtime`, `lb trouble`, `overlay nat`, \
-         `overlay lines` and `overlay disturbed` take --program"
+            || ["change", "footprint", "databases", "dns", "nodes", "runtime"].contains(&name),
+        "only `change`, `footprint`, `databases`, `dns`, `nodes`, `runtime`, `control start`, \
+         `lb trouble`, `overlay nat`, `overlay lines` and `overlay disturbed` take --program"
     );
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.

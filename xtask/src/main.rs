@@ -173,7 +173,7 @@ enum Task {
         /// `databases` readiness checks and waiting connections, `nodes` many real daemons,
         /// `egress` traffic to the outside with a list of allowed names
         name: String,
-        /// Run only this part: of `control` `services`, `failover`, `loss` or `writes`, of `lb`
+        /// Run only this part: of `control` `services`, `failover`, `loss`, `writes` or `start`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host`, `mesh` or `trouble`, of `overlay`
         /// `throughput`, `links`, `latency`, `peers`, `nat` or `lines`, of `runtime` `pull`, `spread`, `start`,
         /// `bundle`, `run`, `memory`, `move`, `build`, `project`, `update` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
@@ -203,12 +203,12 @@ enum Task {
         /// Of `kernel apps` or `kernel nodes`: only some of `vxlan`, `engine`, `default`, `trusted` and `earlier`
         #[arg(long, value_name = "SIDE,…")]
         sides: Option<String>,
-        /// Of `kernel nodes`, `overlay disturbed`, `scale`, `change` or `databases`: compare with the last
+        /// Of `control start`, `kernel nodes`, `overlay disturbed`, `scale`, `change` or `databases`: compare with the last
         /// release, or with this commit or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
-        /// Of `footprint`, `databases`, `dns`, `nodes`, `runtime`, `lb trouble`, `overlay nat`, `lines` or
-        /// `disturbed`: measure this program instead of building one
+        /// Of `change`, `footprint`, `databases`, `dns`, `nodes`, `runtime`, `control start`, `lb trouble`,
+        /// `overlay nat`, `lines` or `disturbed`: measure this program instead of building one
         #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,
     },
