@@ -88,12 +88,12 @@ async fn require_deleting_managers(client: &Client) -> CliResult<()> {
     let is_outdated = |node: &NodeAbilities| {
         node.is_manager && !node.level.is_some_and(|level| level.has(ProtocolFeature::DataRules))
     };
-    // A manager without these rules states no node's level, so it is the one to name.
-    let Some(node) = nodes.into_iter().filter(is_outdated).max_by_key(|node| node.is_local) else {
+    if !nodes.iter().any(is_outdated) {
         return Ok(());
-    };
-    Err(CliError::usage(format!(
-        "`shoal compose down --volumes` needs Shoal 0.7 on all managers: upgrade {}",
-        node.hostname
-    )))
+    }
+    // A 0.6.0 leader stores every node as 0.6.0, so the levels do not show which manager is behind.
+    Err(CliError::usage(
+        "`shoal compose down --volumes` needs Shoal 0.7 on all managers: upgrade those that \
+         `shoal node ls` shows with an older version",
+    ))
 }
