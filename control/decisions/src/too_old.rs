@@ -5,8 +5,8 @@
 //! fails too, it is lost like any other node.
 use crate::diagnosis::{finding, list, nodes::selector};
 use shoal_model::{
-    Fault, Finding, Grace, Node, NodeDescription, NodeState, ProtocolLevel, Role, Severity, State,
-    Task,
+    ClusterStatus, Fault, Finding, Grace, Node, NodeDescription, NodeState, ProtocolLevel, Role,
+    Severity, State, Task,
 };
 
 /// Status message of a node whose session is refused.
@@ -79,6 +79,16 @@ pub(crate) fn node_finding(state: &State, node: &Node) -> Option<Finding> {
     }
     let found = finding(severity, Fault::NodeTooOld, &format!("node {host}"), what, remedy);
     Some(Finding { since: node.down_since, ..found })
+}
+
+/// Corrects the status that `leader` has sent, if that manager is too old. It does not know that, and
+/// would advise installing the newest release on it.
+pub fn check_leader(state: &State, leader: &str, mut status: ClusterStatus) -> ClusterStatus {
+    let Some(node) = state.nodes.get(leader) else { return status };
+    let Some(found) = node_finding(state, node) else { return status };
+    let what = "the leader is too old for this manager, and ignores the rules of newer releases";
+    status.findings.retain(|finding| finding.fault != Fault::VersionsDiffer);
+    status.with_findings([Finding { what: what.to_owned(), ..found }])
 }
 
 /// The warning for a change to a service that has tasks on nodes that are too old.

@@ -1,7 +1,8 @@
 //! Which nodes run which version: how far an upgrade is.
 use super::{NODE_LEFT, finding, list, plural};
+use crate::too_old::is_too_old;
 use semver::Version;
-use shoal_model::{Fault, Finding, Severity, State, VersionInUse};
+use shoal_model::{Fault, Finding, Node, Severity, State, VersionInUse};
 use std::collections::BTreeMap;
 
 /// Versions that the text of the finding names.
@@ -31,7 +32,10 @@ pub(super) fn findings(state: &State) -> Option<Finding> {
         named.push(format!("and {} more", versions.len() - MAX_NAMED));
     }
     let what = format!("the cluster's nodes run different versions: {}", named.join("; "));
-    let step = if rank(newest) > rank(second) {
+    let has_left = |node: &&Node| node.status.message == NODE_LEFT;
+    let step = if state.nodes.values().filter(|node| !has_left(node)).any(is_too_old) {
+        "first upgrade each node that is too old, one release at a time".to_owned()
+    } else if rank(newest) > rank(second) {
         let behind: Vec<&str> =
             versions[1..].iter().flat_map(|(_, names)| names).copied().collect();
         let count = plural(behind.len(), "node");

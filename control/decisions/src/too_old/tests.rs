@@ -174,6 +174,26 @@ fn only_changes_that_it_misses_get_a_warning() {
 }
 
 #[test]
+fn no_finding_advises_skipping_a_release_even_if_the_leader_is_too_old() {
+    let mut world = world();
+    for (id, version) in [("n1", "0.7.0"), ("n2", "0.5.0")] {
+        world.set_node(id, |node| {
+            node.description.as_mut().unwrap().engine_version = version.into()
+        });
+    }
+    let found = findings(&world);
+    let differ = found.iter().find(|finding| finding.fault == Fault::VersionsDiffer).unwrap();
+    assert!(!differ.remedy.contains("0.7.0"), "{}", differ.remedy);
+
+    world.set_node("n2", |node| node.role = Role::Manager);
+    let sent = || ClusterStatus::new(world.now, None, vec![differ.clone()]);
+    assert_eq!(check_leader(&world.state, "n1", sent()).findings, sent().findings);
+    let corrected = check_leader(&world.state, "n2", sent()).findings;
+    let [found] = &corrected[..] else { panic!("{corrected:?}") };
+    assert_eq!((found.fault, found.severity), (Fault::NodeTooOld, Severity::Critical));
+}
+
+#[test]
 fn a_node_of_the_previous_release_is_not_too_old() {
     let mut world = World::new();
     world.node("n1");

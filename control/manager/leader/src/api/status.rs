@@ -7,7 +7,7 @@ use crate::{
 use futures_util::future::join_all;
 use shoal_common::boxed;
 use shoal_decisions::{
-    HealthReports, LeaderClock, ManagerContact, cluster_status_at, explain_service,
+    HealthReports, LeaderClock, ManagerContact, cluster_status_at, explain_service, too_old,
 };
 use shoal_model::{
     ClusterStatus, ControlError, Fault, Finding, Node, ObjectKind, ServiceExplanation, Severity,
@@ -135,7 +135,10 @@ impl Control {
     /// takes some seconds. Fails without a leader.
     #[boxed]
     pub async fn status(&self, probe: bool) -> Result<ClusterStatus, ControlError> {
-        self.0.call_leader(ManagerCall::Status { probe }.into()).await
+        let status = self.0.call_leader(ManagerCall::Status { probe }.into()).await?;
+        let leader = self.0.leader().filter(|leader| leader != self.0.node_id());
+        let Some(leader) = leader else { return Ok(status) };
+        Ok(self.0.store().read(|state| too_old::check_leader(state, &leader, status)))
     }
 
     /// Explains what a service waits for.
