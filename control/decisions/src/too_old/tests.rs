@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
-    Clocks, HealthReports, Silence, cluster_status, explain_service, liveness::applies_tables,
-    serving::is_backend, testing::World,
+    Clocks, HealthReports, Silence, calls::check_node_removal, cluster_status, explain_service,
+    liveness::applies_tables, serving::is_backend, testing::World,
 };
 use shoal_model::{Availability, Object, TaskState};
 use std::time::Duration;
@@ -191,6 +191,15 @@ fn no_finding_advises_skipping_a_release_even_if_the_leader_is_too_old() {
     let corrected = check_leader(&world.state, "n2", sent()).findings;
     let [found] = &corrected[..] else { panic!("{corrected:?}") };
     assert_eq!((found.fault, found.severity), (Fault::NodeTooOld, Severity::Critical));
+}
+
+#[test]
+fn removing_it_needs_force_while_its_containers_run() {
+    let mut world = world();
+    let is_allowed = |world: &World, force| check_node_removal(&world.state, "n2", force).is_ok();
+    assert!(!is_allowed(&world, false) && is_allowed(&world, true));
+    judge(&mut world, SECOND * 120, None);
+    assert!(is_allowed(&world, false));
 }
 
 #[test]
