@@ -3,10 +3,13 @@
 //! Such a node is down, but its containers run with the last table that it got. It keeps its
 //! [`Grace`] for as long as its daemon asks for a session, so its tasks are not replaced. If its host
 //! fails too, it is lost like any other node.
-use crate::diagnosis::{finding, list, nodes::selector};
+use crate::{
+    diagnosis::{finding, list, nodes::selector},
+    stale_nodes::StaleNodes,
+};
 use shoal_model::{
     ClusterStatus, Fault, Finding, Grace, Node, NodeDescription, NodeState, ProtocolLevel, Role,
-    Severity, State, Task,
+    Service, Severity, State, Task,
 };
 
 /// Status message of a node whose session is refused.
@@ -91,15 +94,31 @@ pub fn check_leader(state: &State, leader: &str, mut status: ClusterStatus) -> C
     status.with_findings([Finding { what: what.to_owned(), ..found }])
 }
 
-/// The warning for a change to a service that has tasks on nodes that are too old.
+/// The warning for a change to a service, or its removal, if it has tasks on nodes that are too old.
 pub fn service_warning(state: &State, service: &str) -> Option<String> {
-    let is_live = |task: &&Task| task.is_wanted() && !task.status.state.is_terminal();
-    let tasks = state.tasks_of_service(service).filter(is_live);
-    let nodes = tasks.filter_map(|task| state.nodes.get(task.node_id.as_ref()?));
+    let nodes =
+        live_tasks(state, service).filter_map(|task| state.nodes.get(task.node_id.as_ref()?));
     let hosts = names(nodes)?;
     Some(format!(
         "the tasks on {hosts} do not get this change until you upgrade there: see `shoal status`"
     ))
+}
+
+/// The warning for an update that will wait for a node that is too old.
+pub fn update_warning(state: &State, service: &Service) -> Option<String> {
+    let hosts = names(state.nodes.values().filter(|node| node.is_alive()))?;
+    let stale = StaleNodes::of(state);
+    let is_held = |task| {
+        stale.holds_update(state, service, task).is_some_and(|reason| reason.ends_with(TOO_OLD))
+    };
+    live_tasks(state, &service.id).any(is_held).then(|| {
+        format!("an update replaces no task of this service until you upgrade {hosts}: see `shoal status`")
+    })
+}
+
+fn live_tasks<'a>(state: &'a State, service: &'a str) -> impl Iterator<Item = &'a Task> {
+    let tasks = state.tasks_of_service(service);
+    tasks.filter(|task| task.is_wanted() && !task.status.state.is_terminal())
 }
 
 /// The warning for a new ban.

@@ -217,6 +217,9 @@ fn update(
     if !status.in_progress() {
         return reason.map(|reason| format!("the update was rolled back: {reason}"));
     }
+    if let Some(reason) = crate::stale_nodes::update_waits(service) {
+        return Some(format!("{what} is {reason}"));
+    }
     if service.is_on_probation() && waiting.is_empty() {
         return Some(status.message.clone());
     }

@@ -170,6 +170,8 @@ fn only_changes_that_it_misses_get_a_warning() {
     let warning = |name: &str| service_warning(&world.state, &world.of(name).id);
     assert!(warning("db").unwrap().contains("host-n2"));
     assert_eq!(warning("web"), None);
+    assert!(update_warning(&world.state, world.of("web")).unwrap().contains("host-n2"));
+    assert_eq!(update_warning(&world.state, world.of("other")), None);
     assert!(ban_warning(&world.state).unwrap().contains("host-n2"));
 }
 

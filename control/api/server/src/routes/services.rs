@@ -376,7 +376,10 @@ async fn update(
         warnings.extend(changed_addresses(&present, &previous));
         warnings.extend(ctx.read(|state| protection::of_rollback(state, &present, previous))?);
     }
-    warnings.extend(ctx.read(|state| too_old::service_warning(state, &id))?);
+    warnings.extend(ctx.read(|state| {
+        too_old::service_warning(state, &id)
+            .or_else(|| too_old::update_warning(state, state.services.get(&id)?))
+    })?);
     let spec = Box::new(spec);
     limits
         .call(&ctx, ControlCall::UpdateService { id, version, spec, rollback, runs_image, auth })
@@ -454,8 +457,9 @@ async fn remove(
     Path(reference): Path<String>,
 ) -> Answer {
     let id = id(&ctx, &reference)?;
+    let warning = ctx.read(|state| too_old::service_warning(state, &id))?;
     limits.call(&ctx, ControlCall::RemoveService { id }).await?;
-    Ok(done())
+    Ok(labels::warned(done(), warning.as_slice()))
 }
 
 fn id(ctx: &ApiContext, reference: &str) -> Result<String, ApiError> {
