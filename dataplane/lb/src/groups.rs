@@ -31,7 +31,12 @@ pub enum ProgramGroup {
     Direct,
     /// For calls between nodes through the tunnel.
     Control,
+    /// For interfaces without link headers, such as a VPN's.
+    BareLinks,
 }
+
+/// Only a tail call reaches it. It is pinned like an attached program, to show that its group is loaded.
+const BARE_LINK: &str = "bare_link";
 
 pub(crate) type Groups = BTreeSet<ProgramGroup>;
 
@@ -39,12 +44,24 @@ pub(crate) type Groups = BTreeSet<ProgramGroup>;
 type TailCall = (u32, &'static str);
 
 impl ProgramGroup {
-    const ALL: [ProgramGroup; 6] =
-        [Self::Shared, Self::Host, Self::Containers, Self::Plain, Self::Direct, Self::Control];
+    const ALL: [ProgramGroup; 7] = [
+        Self::Shared,
+        Self::Host,
+        Self::Containers,
+        Self::Plain,
+        Self::Direct,
+        Self::Control,
+        Self::BareLinks,
+    ];
 
     /// The group of a program that can be attached.
     pub(crate) fn of(program: &str) -> Option<ProgramGroup> {
         Self::ALL.into_iter().find(|group| group.attached().contains(&program))
+    }
+
+    /// The further group that a program needs at this interface.
+    pub(crate) fn needed_at(program: &str, ifname: &str) -> Option<ProgramGroup> {
+        (program == FROM_LINK && ifname != shoal_links::HOST_VETH).then_some(Self::BareLinks)
     }
 
     pub(crate) fn attached(self) -> Vec<&'static str> {
@@ -55,6 +72,7 @@ impl ProgramGroup {
             Self::Plain => vec![FROM_PLAIN],
             Self::Direct => vec![FROM_NODE, TO_NODE],
             Self::Control => vec![FROM_CONTROL],
+            Self::BareLinks => vec![BARE_LINK],
         }
     }
 
@@ -77,6 +95,7 @@ impl ProgramGroup {
             Self::Plain => {
                 &[(shoal_maps::TO_PLAIN, "to_plain"), (shoal_maps::FROM_PLAIN, FROM_PLAIN)]
             }
+            Self::BareLinks => &[(shoal_maps::BARE_LINK, BARE_LINK)],
             Self::Direct | Self::Control => &[],
         }
     }

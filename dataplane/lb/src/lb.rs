@@ -350,6 +350,9 @@ impl Lb {
     fn attach(&mut self, program: &'static str, ifname: &str) -> Result<(), LbError> {
         let missing = LbError::Missing { kind: "program", name: program };
         self.load_group(ProgramGroup::of(program).ok_or(missing)?)?;
+        if let Some(group) = ProgramGroup::needed_at(program, ifname) {
+            self.load_group(group)?;
+        }
         if !self.former.is_empty() {
             self.pending.insert((program, ifname.to_owned()));
             return Ok(());

@@ -113,7 +113,7 @@ pub use service::{
     backend_seal, port_address, relay_stand_in,
 };
 pub use tail_calls::{
-    ANSWER, AnswerKind, EGRESS, FLOOD, FROM_PLAIN, GROUP, ICMP_CONTAINER, ICMP_OVERLAY,
+    ANSWER, AnswerKind, BARE_LINK, EGRESS, FLOOD, FROM_PLAIN, GROUP, ICMP_CONTAINER, ICMP_OVERLAY,
     ICMP_UPLINK, MAX_PROGRAMS, MESH, NO_ENDPOINT, SEGMENT, SERVICE, TO_PLAIN,
 };
 pub use tcp::{HANDSHAKE_BUCKETS, HANDSHAKE_FIRST, MAX_TCP_STATS, TcpKey, TcpSide, TcpStats};

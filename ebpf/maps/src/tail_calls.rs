@@ -29,6 +29,8 @@ pub const SEGMENT: u32 = 12;
 pub const FLOOD: u32 = 13;
 /// Index of `group`: multicast and broadcast from the tunnel.
 pub const GROUP: u32 = 14;
+/// Index of `bare_link`: packets from outside on interfaces without link headers.
+pub const BARE_LINK: u32 = 15;
 
 /// How program `answer` answers a packet. The first word of the packet's control block (`cb`) is
 /// this kind, the second its argument.

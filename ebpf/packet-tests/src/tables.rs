@@ -39,7 +39,7 @@ fn index(task: u64) -> u32 {
 
 /// Programs that others reach by tail calls, with their indexes in `PROGRAMS`, and the calling
 /// program; empty: all.
-const TAIL_CALLED: [(u32, &str, &str); 13] = [
+const TAIL_CALLED: [(u32, &str, &str); 14] = [
     (shoal_maps::EGRESS, "egress", "from_container"),
     (shoal_maps::NO_ENDPOINT, "no_endpoint", "from_container"),
     (shoal_maps::ANSWER, "answer", ""),
@@ -51,6 +51,7 @@ const TAIL_CALLED: [(u32, &str, &str); 13] = [
     (shoal_maps::SEGMENT, "segment", "from_container"),
     (shoal_maps::FLOOD, "flood", "from_container"),
     (shoal_maps::GROUP, "group", "from_overlay"),
+    (shoal_maps::BARE_LINK, "bare_link", "from_link"),
     (shoal_maps::TO_PLAIN, "to_plain", "from_plain"),
     (shoal_maps::FROM_PLAIN, "from_plain", "from_plain"),
 ];

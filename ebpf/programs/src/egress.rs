@@ -13,8 +13,8 @@
 //! ```
 use aya_ebpf::{bindings::TC_ACT_UNSPEC, programs::TcContext};
 use shoal_maps::{
-    Address, DropReason, EGRESS, Endpoint, EventHook, Flow, FlowAction, HOST_ROUTE, HOST_TASK,
-    Masquerade, NO_ENDPOINT, OUTBOUND, state_flags,
+    Address, BARE_LINK, DropReason, EGRESS, Endpoint, EventHook, Flow, FlowAction, HOST_ROUTE,
+    HOST_TASK, Masquerade, NO_ENDPOINT, OUTBOUND, state_flags,
 };
 
 use crate::{
@@ -29,7 +29,7 @@ use crate::{
     ping, ports,
     rewrite::{self, End},
     route::{self, ANY_SIZE, Found, Place, Route},
-    tail_calls, too_big, unreachable, uplink, vlan,
+    tail_calls, too_big, unreachable, vlan,
 };
 
 /// Offset of an echo's identifier (RFC 792, RFC 4443).
@@ -42,7 +42,9 @@ pub(crate) fn from_link(ctx: &TcContext) -> Result<i32, Refusal> {
     if masquerade()?.host_veth_ifindex == unsafe { (*ctx.skb.skb).ifindex } {
         from_host_veth(ctx)
     } else {
-        uplink::handle(ctx, 0)
+        // Only a host with such an interface loads that program, which is as large as `from_uplink`.
+        tail_calls::tail_call(&Packet::unread(ctx), BARE_LINK);
+        Err(Refusal::Pass)
     }
 }
 

@@ -203,6 +203,12 @@ pub fn from_link(ctx: TcContext) -> i32 {
     verdict(&ctx, EventHook::Uplink, egress::from_link(&ctx))
 }
 
+/// Packets from outside on interfaces without link headers, such as a VPN's.
+#[classifier]
+pub fn bare_link(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Uplink, uplink::handle(&ctx, 0))
+}
+
 /// Packets that leave by one of the host's interfaces.
 #[classifier]
 pub fn to_link(ctx: TcContext) -> i32 {

@@ -2,7 +2,7 @@
 use crate::bench::{Bench, bench_by, chain, run};
 use aya::{maps::MapInfo, programs::ProgramInfo};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
-use shoal_lb::{FlowSettings, Lb, LbConfig, ProgramGroup, probe_host};
+use shoal_lb::{FlowSettings, Lb, LbConfig, Post, ProgramGroup, Role, probe_host};
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
 fn bench(name: &str, test: impl FnOnce(&Bench) + Send) {
@@ -52,6 +52,24 @@ fn moving(bench: &Bench) -> Lb {
     bench.open().attach_plain(Some("c1")).unwrap();
     let flows = FlowSettings { size: 2_048, ..FlowSettings::default() };
     Lb::open_with_hook(bench.hook, &LbConfig { flows, ..bench.config.clone() }).unwrap()
+}
+
+#[test]
+fn only_an_interface_without_link_headers_loads_their_program_also_after_an_upgrade() {
+    bench("bare-link", |bench| {
+        let mut lb = Lb::open(&bench.config).unwrap();
+        assert!(!lb.has_group(ProgramGroup::BareLinks));
+        lb.attach_post(&Post { role: Role::OtherExit, ifname: "c1".to_owned() }).unwrap();
+        assert!(lb.has_group(ProgramGroup::BareLinks));
+        drop(lb);
+        // 0.6.0 leaves the attachment, but no such program.
+        let dir = bench.config.bpf_root.join(format!("v{}", shoal_maps::LAYOUT_VERSION));
+        let mut pins = fs::read_dir(dir).unwrap().map(|pin| pin.unwrap().path());
+        let pin = pins.find(|pin| pin.to_string_lossy().ends_with("-bare_link")).unwrap();
+        fs::remove_file(&pin).unwrap();
+        assert!(Lb::open(&bench.config).unwrap().has_group(ProgramGroup::BareLinks));
+        assert!(pin.exists());
+    });
 }
 
 #[test]

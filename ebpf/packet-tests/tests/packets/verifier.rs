@@ -34,6 +34,7 @@ fn every_program_is_accepted_by_the_verifier() {
         names,
         [
             "answer",
+            "bare_link",
             "egress",
             "flood",
             "from_container",
