@@ -127,7 +127,7 @@ pub fn ban_warning(state: &State) -> Option<String> {
     Some(format!("this ban has no effect on {hosts} until you upgrade there: see `shoal status`"))
 }
 
-/// The host names of those of the nodes that are too old, if there are any.
+/// The host names of the nodes that are too old, if there are any.
 fn names<'a>(nodes: impl Iterator<Item = &'a Node>) -> Option<String> {
     let mut names = Vec::from_iter(nodes.filter(|node| is_too_old(node)).map(Node::hostname));
     names.sort_unstable();
