@@ -42,7 +42,7 @@ async fn a_node_with_a_session_is_asked_in_it() {
             break asked;
         }
     };
-    let overlay = br#"{"Node":"alpha","MTU":1420,"Peers":[]}"#.to_vec();
+    let overlay = br#"{"Node":"alpha","PublicKey":"key","MTU":1420,"Peers":[]}"#.to_vec();
     client.report_paths(PathReport { id: asked.id, overlay, error: String::new() }).await.unwrap();
     let paths = probing.await.unwrap().unwrap();
     assert_eq!((paths[&id].node.as_str(), paths[&id].mtu), ("alpha", 1_420));
