@@ -4,6 +4,7 @@ use crate::{Host, program, wait_for};
 use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use shoal_model::ProtocolLevel;
 use std::{
     fs,
     io::{BufRead as _, BufReader},
@@ -109,6 +110,23 @@ impl Agents {
         count: usize,
         whole_tables: usize,
     ) -> anyhow::Result<Agents> {
+        Agents::start_at(ProtocolLevel::CURRENT, host, managers, token, count, whole_tables)
+    }
+
+    /// Starts the node `sim0`, which has missed a release.
+    pub fn start_too_old(host: &Host, manager: SocketAddr, token: &str) -> anyhow::Result<Agents> {
+        let level = ProtocolLevel::new(ProtocolLevel::PREVIOUS.number() - 1);
+        Agents::start_at(level, host, &[manager], token, 1, 0)
+    }
+
+    fn start_at(
+        level: ProtocolLevel,
+        host: &Host,
+        managers: &[SocketAddr],
+        token: &str,
+        count: usize,
+        whole_tables: usize,
+    ) -> anyhow::Result<Agents> {
         // Simulated nodes have their own CPUs. Busy managers must not delay the nodes, nor busy
         // nodes the managers.
         let mut command = match node_cpus() {
@@ -123,6 +141,7 @@ impl Agents {
         // does.
         let every = count.checked_div(whole_tables).map_or(0, |every| every.max(1)).to_string();
         command.args(["--token", token, "--count", &count.to_string(), "--whole-every", &every]);
+        command.args(["--level", &level.to_string()]);
         for manager in managers {
             command.args(["--manager", &manager.to_string()]);
         }

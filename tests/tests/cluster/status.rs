@@ -8,6 +8,7 @@ mod idle_paths;
 mod of_managers;
 mod outages;
 mod remedies;
+mod too_old;
 
 pub(crate) use advice::advised;
 

@@ -63,6 +63,9 @@ struct Options {
     /// Number of nodes
     #[arg(long)]
     count: usize,
+    /// Protocol level that the nodes state
+    #[arg(long, default_value_t = ProtocolLevel::CURRENT.number())]
+    level: u32,
     /// How many nodes join at a time
     #[arg(long, default_value_t = 32)]
     at_once: usize,
@@ -120,8 +123,8 @@ impl Nodes {
         rand::fill(&mut key[8..]);
         let (_certificates, certificate) = watch::channel(Arc::new(joined.certificate));
         let managers = &self.options.managers;
-        let config =
-            SessionConfig::new(certificate, managers, description(index), STANDARD.encode(key));
+        let description = description(index, ProtocolLevel::new(self.options.level));
+        let config = SessionConfig::new(certificate, managers, description, STANDARD.encode(key));
         let whole = index.checked_rem(self.options.whole_every) == Some(0);
         let (state, seen) = watch::channel(SessionState::default());
         self.states.lock().push(seen);
@@ -189,7 +192,7 @@ async fn report_progress(nodes: &Nodes) -> anyhow::Result<()> {
     }
 }
 
-fn description(index: usize) -> NodeDescription {
+fn description(index: usize, level: ProtocolLevel) -> NodeDescription {
     let plugins = [(PluginKind::Log, "json-file"), (PluginKind::Network, "overlay")];
     NodeDescription {
         hostname: format!("sim{index}"),
@@ -205,7 +208,7 @@ fn description(index: usize) -> NodeDescription {
         nano_cpus: CORES * 1_000_000_000,
         memory_bytes: MEMORY,
         engine_version: "simulated".to_owned(),
-        level: ProtocolLevel::CURRENT,
+        level,
         engine_labels: BTreeMap::new(),
         plugins: plugins.map(|(kind, name)| Plugin { kind, name: name.to_owned() }).to_vec(),
         generic_resources: Vec::new(),
