@@ -65,8 +65,8 @@ pub(super) fn findings(node: &str, health: &FirewallHealth) -> Vec<Finding> {
              ones, also to published ports"
         );
         let remedy = format!(
-            "raise the limit on {node}: `sysctl net.netfilter.nf_conntrack_max={}`, and keep that \
-             setting in /etc/sysctl.d",
+            "raise the limit on {node}, for example with the line \
+             net.netfilter.nf_conntrack_max={} in a file in /etc/sysctl.d, and apply it",
             limit.saturating_mul(2)
         );
         finding(Severity::Warning, Fault::ConntrackFull, &object, what, remedy)
