@@ -396,7 +396,7 @@ impl Comparison<'_> {
         }
     }
 
-    /// A task's events in a window, if they may be added to its events in other channels.
+    /// The events in a window that may be added to the task's events in other channels.
     pub(crate) fn rare_events(
         &self,
         task: &str,
@@ -406,11 +406,24 @@ impl Comparison<'_> {
         let sums = self.tasks.get(task)?;
         let window = window.min(sums.span);
         let events = self.contrast(sums, index_of(symptom), window);
-        // Only the channels in which it is silent count, or their peers' responses would.
-        let is_relevant = symptom != Symptom::Silent || events.own.bad > 0 && !self.is_crowded;
+        let is_relevant = match symptom {
+            // Only the channels in which it is silent count, or their peers' responses would.
+            Symptom::Silent => events.own.bad > 0 && !self.is_crowded,
+            // A UDP flow cannot fail, so its response says nothing in the task's favour.
+            Symptom::Failing => self.source != Source::Datagrams,
+            Symptom::Lossy | Symptom::Slow | Symptom::Hasty => true,
+        };
+        // The peers' failures count wherever they are. Otherwise only the channels in which the
+        // peers have been lucky would remain, and failures would seem unheard of.
+        if is_relevant && symptom == Symptom::Failing && !events.is_rare_among_peers() {
+            return Some(events.bad_among_peers());
+        }
+        // Channels without a failure count too. Otherwise a task with many ports would be judged by
+        // the few at which it has just had bad luck.
+        let is_blameless = symptom == Symptom::Failing && events.own.bad == 0;
         let counts = is_relevant
             && events.is_rare_among_peers()
-            && !self.is_one_clients_doing(sums, symptom, window);
+            && (is_blameless || !self.is_one_clients_doing(sums, symptom, window));
         counts.then_some(events)
     }
 

@@ -42,6 +42,17 @@ impl Contrast {
         self.ever.all >= MIN_EVENTS_FOR_RARITY && self.ever.share() <= RARE_SHARE
     }
 
+    /// Only the peers' bad events, which can excuse the task but never blame it.
+    pub(crate) fn bad_among_peers(self) -> Contrast {
+        let bad = |events: Ratio| Ratio::new(events.bad, events.bad);
+        Contrast {
+            own: Ratio::default(),
+            meanwhile: bad(self.meanwhile),
+            shorter: bad(self.shorter),
+            ever: bad(self.ever),
+        }
+    }
+
     pub(crate) fn plus(self, other: Contrast) -> Contrast {
         Contrast {
             own: self.own.plus(other.own),

@@ -1,7 +1,8 @@
-//! Adds up a task's silence and its losses over all of its channels.
+//! Adds up a task's silence, its failures and its losses, each over all of its channels.
 //!
-//! A lossy path or a hung process hits every port alike, and each channel alone may need seconds to
-//! show it. It is slow to show because the task gets less of that traffic the more it leaves open.
+//! A lossy path or a hung or broken process hits every port alike, and each channel alone may need
+//! seconds to show it. That takes even longer because the task gets less of a channel's traffic the
+//! more it leaves open, and less from a proxy that has seen it fail.
 use crate::{
     Channel, Symptom, Verdict,
     channel::{Comparison, WHOLE},
@@ -11,7 +12,7 @@ use crate::{
 use std::collections::BTreeMap;
 
 /// The worst first.
-const POOLED: [Symptom; 2] = [Symptom::Silent, Symptom::Lossy];
+const POOLED: [Symptom; 3] = [Symptom::Silent, Symptom::Failing, Symptom::Lossy];
 
 /// The signs that a task's channels show together.
 pub(crate) fn signs(

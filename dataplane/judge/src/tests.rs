@@ -1,4 +1,6 @@
 //! Seeded simulations of services in trouble, and of harmless ones that look alike.
+mod frontends;
+mod probers;
 pub(crate) mod world;
 
 use crate::{Channel, Judge, Lineup, Outcomes, ROUND, Share, Source, Symptom, TroubleKind};

@@ -15,11 +15,14 @@ struct Traffic {
     rate: f64,
     /// The share of them with a loss.
     lost: f64,
+    /// The share of them that the task fails.
+    failed: f64,
     /// Whether requests get no response.
     is_hung: bool,
 }
 
-const TCP: Traffic = Traffic { source: Source::Connections, rate: 0.5, lost: 0.0, is_hung: false };
+const TCP: Traffic =
+    Traffic { source: Source::Connections, rate: 0.5, lost: 0.0, failed: 0.0, is_hung: false };
 const UDP: Traffic = Traffic { source: Source::Datagrams, ..TCP };
 
 fn outcomes(traffic: Traffic, random: &mut Random) -> Outcomes {
@@ -32,7 +35,9 @@ fn outcomes(traffic: Traffic, random: &mut Random) -> Outcomes {
     outcomes.opened = u64::from(is_tcp);
     outcomes.retransmitted = u64::from(is_tcp && is_lost);
     outcomes.record_request(1);
-    if !traffic.is_hung && (is_tcp || !is_lost) {
+    if traffic.failed > 0.0 && random.unit() < traffic.failed {
+        outcomes.record_failure(1);
+    } else if !traffic.is_hung && (is_tcp || !is_lost) {
         outcomes.record_answer(1, Duration::from_millis(1));
     }
     outcomes
@@ -105,6 +110,39 @@ fn long_polls_beside_other_traffic_are_no_silence() {
         for elsewhere in [0.02, 0.5] {
             let ordinary = [TCP, polls(elsewhere), polls(elsewhere)];
             let found = first_verdict(seed, &ordinary, &[TCP, polls(1.0), polls(1.0)]);
+            assert_eq!(found, None, "seed {seed}, {elsewhere}");
+        }
+    }
+}
+
+#[test]
+fn failures_on_several_channels_are_evidence_together() {
+    let ordinary = Traffic { rate: 0.2, ..TCP };
+    let failing = Traffic { failed: 0.5, ..ordinary };
+    let unused = Traffic { rate: 0.0, ..ordinary };
+    let rounds = |first: &[Traffic]| -> u32 {
+        let of_seed = |seed| first_verdict(seed, &[ordinary; 3], first).unwrap_or(ROUNDS) - CALM;
+        (0..SEEDS).map(of_seed).sum()
+    };
+    let together = rounds(&[failing; 3]);
+    let alone = rounds(&[failing, unused, unused]);
+    assert!(3 * together < 2 * alone, "{together} rounds, against {alone}");
+}
+
+#[test]
+fn rare_failures_at_many_ports_do_not_add_up_to_a_verdict() {
+    let all = [Traffic { rate: 0.25, failed: 0.02, ..TCP }; 32];
+    for seed in 0..SEEDS {
+        assert_eq!(first_verdict(seed, &all, &all), None, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_task_does_not_stand_out_for_more_traffic_at_a_port_where_all_tasks_fail() {
+    let scanned = |rate| Traffic { rate, failed: 0.5, ..TCP };
+    for seed in 0..SEEDS {
+        for elsewhere in [0.0, 0.02, 0.5] {
+            let found = first_verdict(seed, &[TCP, scanned(elsewhere)], &[TCP, scanned(1.0)]);
             assert_eq!(found, None, "seed {seed}, {elsewhere}");
         }
     }
