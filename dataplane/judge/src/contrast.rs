@@ -70,11 +70,30 @@ impl Contrast {
             return false;
         }
         let are_peers_well = lately < min_excess(symptom) / 2.0;
-        if is_on_trial && are_peers_well {
-            return own.chance_beside(ever) < CHANCE_ON_TRIAL;
-        }
         let is_unheard_of = ever.bad == 0 && ever.all >= MIN_HISTORY && symptom != Symptom::Slow;
+        if is_on_trial && are_peers_well {
+            // To wait for a second failure would cost another client its request.
+            let fails_alone = symptom == Symptom::Failing && is_unheard_of;
+            return fails_alone || own.chance_beside(ever) < CHANCE_ON_TRIAL;
+        }
         own.chance_beside(ever) < if is_unheard_of { CHANCE_IF_UNHEARD_OF } else { CHANCE }
             && own.chance_beside(meanwhile) < if are_peers_well { CHANCE_IN_WINDOW } else { CHANCE }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_failure_among_few_responses_ends_a_trial_only_if_the_peers_have_none() {
+        let shows = |own: Ratio, peers_failed: u64, is_on_trial: bool| {
+            let ever = Ratio::new(peers_failed, 100);
+            Contrast { own, ever, ..Contrast::default() }.shows(Symptom::Failing, is_on_trial)
+        };
+        assert!(shows(Ratio::new(1, 4), 0, true));
+        assert!(!shows(Ratio::new(1, 4), 1, true), "a peer has failed too");
+        assert!(!shows(Ratio::new(1, 40), 0, true), "it answers nearly all");
+        assert!(!shows(Ratio::new(1, 4), 0, false), "it is not on trial");
     }
 }
