@@ -1,17 +1,14 @@
-//! The control plane: nodes, tokens, and creating, replacing, scaling and removing tasks.
+//! The control plane: nodes, tokens, and the tasks of lost nodes and of stacks.
 
-use crate::fixture::{MEMBERS, SPARE, Scene, cluster};
+use crate::fixture::{SPARE, Scene, cluster};
 use anyhow::ensure;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use shoal_common::effort::short_or_long;
-use shoal_images::testimage::busybox_archive;
-use shoal_tests::{Node, WEB_IMAGE, busybox, patiently, wait_for, watch};
+use shoal_tests::{Node, WEB_IMAGE, patiently, wait_for};
 use std::{
     collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
-    process::Stdio,
     thread,
 };
 
@@ -40,54 +37,6 @@ fn tokens_have_dockers_form_and_differ_by_role() {
     }
     assert_eq!(worker.split('-').nth(2), manager.split('-').nth(2));
     assert_ne!(worker, manager);
-}
-
-#[test]
-fn replicas_are_spread_over_the_nodes() {
-    let cluster = cluster();
-    let mut scene = Scene::on(&cluster);
-    let tasks = scene.service("ctl-spread", 6, &[], &[]);
-    let on = |node| tasks.iter().filter(|task| task.node == node).count();
-    assert_eq!([on(0), on(1), on(2)], [2, 2, 2]);
-}
-
-#[test]
-fn a_dead_task_is_replaced_on_a_slot_of_its_own() {
-    let cluster = cluster();
-    let mut scene = Scene::on(&cluster);
-    let tasks = scene.service("ctl-dead", 2, &["--restart-delay", "0s"], &[]);
-    let pid = Pid::from_raw(tasks[0].pid.try_into().unwrap()).unwrap();
-    kill_process(pid, Signal::KILL).unwrap();
-    wait_for("a replacement", patiently(), || {
-        let now = cluster.running_tasks("ctl-dead")?;
-        ensure!(now.len() == 2 && now.iter().all(|task| task.id != tasks[0].id), "{now:?}");
-        Ok(())
-    })
-    .unwrap();
-    let format = "{{.Name}} {{.DesiredState}} {{.CurrentState}} {{.Error}}";
-    let history = scene.docker(&["service", "ps", "--format", format, "ctl-dead"]);
-    assert!(history.lines().any(|l| l.contains("Failed") && l.contains("137")), "{history}");
-}
-
-#[test]
-fn scale_and_rm_do_what_they_say() {
-    let cluster = cluster();
-    let mut scene = Scene::on(&cluster);
-    let before = scene.service("ctl-scale", 1, &[], &[]);
-    scene.docker(&["service", "scale", "-d", "ctl-scale=4"]);
-    let more = cluster.wait_for_tasks("ctl-scale", 4, patiently()).unwrap();
-    assert!(more.iter().any(|task| task.id == before[0].id), "scaling up replaced a task");
-    scene.docker(&["service", "scale", "-d", "ctl-scale=1"]);
-    cluster.wait_for_tasks("ctl-scale", 1, patiently()).unwrap();
-    scene.docker(&["service", "rm", "ctl-scale"]);
-    wait_for("the containers to be gone", patiently(), || {
-        for node in &cluster.nodes()[..MEMBERS] {
-            let left = node.docker(&["ps", "-a", "--format", "{{.Names}}"])?.ok()?;
-            ensure!(!left.contains("ctl-scale"), "{}: {left}", node.name());
-        }
-        Ok(())
-    })
-    .unwrap();
 }
 
 #[test]
@@ -327,39 +276,6 @@ fn a_manager_that_is_killed_comes_back_with_its_state() {
     assert_eq!(now, before);
     scene.docker(&["service", "scale", "-d", "ctl-state-web=3"]);
     cluster.wait_for_tasks("ctl-state-web", 3, patiently()).unwrap();
-}
-
-#[test]
-fn an_update_replaces_one_task_after_the_other() {
-    let cluster = cluster();
-    let mut scene = Scene::on(&cluster);
-    let second = "shoal-web:2";
-    let archive = busybox_archive(busybox().unwrap(), second, &["sleep", "1000"], &[]).unwrap();
-    cluster.load_image(&archive).unwrap();
-    let command = ["sh", "-c", "trap 'exit 0' TERM; sleep 1000 & wait"];
-    let before =
-        scene.service("ctl-update", 3, &["--env", "COLOUR=red", "--update-monitor=1s"], &command);
-    let ids: BTreeSet<String> = before.iter().map(|task| task.id.clone()).collect();
-    // Without -d the client waits until the update has converged, and for the monitoring period.
-    let mut update = cluster.node(0).docker_command();
-    update.args(["service", "update", "--env-add", "COLOUR=blue", "--image", second, "ctl-update"]);
-    let client = update.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut fewest = usize::MAX;
-    let after = watch("three new tasks", patiently(), || {
-        let now = cluster.running_tasks("ctl-update")?;
-        fewest = fewest.min(now.len());
-        ensure!(now.len() == 3 && now.iter().all(|task| !ids.contains(&task.id)), "{now:?}");
-        Ok(now)
-    })
-    .unwrap();
-    assert!(fewest >= 2, "only {fewest} ran at a time");
-    for task in &after {
-        assert_eq!(cluster.exec(task, "echo $COLOUR").unwrap().ok().unwrap(), "blue");
-        let inspect = ["inspect", "-f", "{{.Config.Image}}", &task.container];
-        assert_eq!(cluster.node(task.node).docker(&inspect).unwrap().ok().unwrap(), second);
-    }
-    let output = client.wait_with_output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains("converged"), "{output:?}");
 }
 
 #[test]
