@@ -157,6 +157,7 @@ impl World {
             grace: None,
             volume_claims: Vec::new(),
             volume_moves: Vec::new(),
+            site: None,
             attachments: vec![],
             tls: None,
         })));

@@ -16,6 +16,7 @@ mod bans;
 pub mod binds;
 pub mod bugs;
 mod call;
+mod call_graph;
 pub mod checks;
 mod claims;
 mod clients;
@@ -73,6 +74,7 @@ pub mod scrapes;
 mod service_config;
 mod shared;
 mod sharing;
+mod sites;
 pub mod stacks;
 pub mod standby;
 mod state;
@@ -100,6 +102,7 @@ pub use bans::{
     MAX_BANS, MAX_BANS_AT_ONCE, some_of,
 };
 pub use call::ControlCall;
+pub use call_graph::CallGraph;
 pub use claims::{AddressHolders, PortKey};
 pub use clients::{ALLOW_CLIENTS, ClientPolicy, ClientPrefix, DENY_CLIENTS, PrefixError};
 pub use comparable::{USER_MAPS, comparable};
@@ -179,6 +182,7 @@ pub use schedule::{Schedule, ScheduleError, ScheduleRequest};
 pub use service_config::{ConfigError, ServiceConfig};
 pub use shared::{Services, SharedMap, Tasks};
 pub use sharing::{NodeAbilities, PlacementGroup, SharedNetwork};
+pub use sites::{MAX_SITES, NodeSite, SAME_SITE, SiteDistance, SiteId, Sites};
 pub use state::{
     ApplyError, Change, DataFormat, MAX_NAMED_SERVICES, MAX_RECORD_SIZE, Object, ObjectKind,
     Record, RecordError, RecordKind, State, StateSnapshot, UnknownFormat,

@@ -8,6 +8,7 @@ use crate::{
     network_requests::is_node_local,
     progress::{JobStatus, UpdateStatus},
     protocol::ProtocolLevel,
+    sites::NodeSite,
     task::PublishedPort,
     time::Timestamp,
     volumes::{CopyMark, VolumeClaim},
@@ -334,6 +335,9 @@ pub struct Node {
     /// The moves of such volumes to other nodes that are under way or have failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_moves: Vec<VolumeMove>,
+    /// Its site. `None` on one LAN, and until the leader has had it measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<NodeSite>,
 }
 
 /// A single container on networks of the cluster. Its node requests the networks, and the allocator
@@ -519,6 +523,10 @@ pub struct Service {
     /// Image id of `previous_spec`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_image_id: Option<String>,
+    /// Names of the services that its tasks keep calling, in order. They are observed only in a
+    /// cluster with several sites.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub observed_callees: Vec<String>,
 }
 
 /// Which credentials a changed service gets for its image.
@@ -568,6 +576,7 @@ impl Service {
             previous_registry_auth: None,
             image_id: None,
             previous_image_id: None,
+            observed_callees: Vec::new(),
         };
         if service.mode().is_job() {
             service.job_status =

@@ -25,6 +25,8 @@ pub enum ProtocolFeature {
     ErrorCodes,
     /// Its API lists the hostnames that several services ask for.
     HostConflicts,
+    /// As a node, it measures its round trips to the nodes that the leader names.
+    RoundTrips,
 }
 
 /// The level at which each feature appeared.
@@ -32,6 +34,7 @@ const FEATURES: &[(ProtocolFeature, ProtocolLevel)] = &[
     (ProtocolFeature::DataRules, ProtocolLevel(7)),
     (ProtocolFeature::ErrorCodes, ProtocolLevel(7)),
     (ProtocolFeature::HostConflicts, ProtocolLevel(7)),
+    (ProtocolFeature::RoundTrips, ProtocolLevel(7)),
 ];
 
 impl ProtocolLevel {

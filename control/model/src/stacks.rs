@@ -4,6 +4,7 @@
 //! read them.
 mod call;
 mod content;
+mod declared_calls;
 mod report;
 mod running;
 mod stored;
@@ -13,6 +14,7 @@ pub use call::{
     RUN_TIME, StackCall,
 };
 pub use content::{Condition, MountRecord, Prerequisite, RevisionContent, RevisionService};
+pub use declared_calls::{DECLARED_CALLS, DeclaredCalls};
 pub use report::{Difference, DifferenceKind, RevisionReport};
 pub use running::{running_content, running_stacks, services_of};
 pub use stored::{CONTENTS, GRANTS, HISTORIES, Parts, RECORD_KINDS, USES, Uses, of_project};

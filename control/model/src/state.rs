@@ -15,6 +15,7 @@ pub use stored::StateSnapshot;
 
 use crate::{
     bans::ClusterBans,
+    call_graph::CallGraph,
     claims::Claims,
     dependency::{Dependency, DependencyKind},
     failures::Failures,
@@ -24,6 +25,7 @@ use crate::{
     objects::{Cluster, Meta, Network, Node, Service},
     service_config::{ServiceConfig, ServiceConfigs},
     shared::{Services, Tasks},
+    sites::Sites,
     task::{Task, TaskState},
     time::Timestamp,
 };
@@ -75,6 +77,10 @@ pub struct State {
     claims: Claims,
     #[serde(skip)]
     service_configs: ServiceConfigs,
+    #[serde(skip)]
+    sites: Sites,
+    #[serde(skip)]
+    call_graph: CallGraph,
     #[serde(skip)]
     capacity_version: VersionMark,
     #[serde(skip)]
@@ -141,6 +147,16 @@ impl State {
         self.service_configs.get(id)
     }
 
+    /// The nodes' sites.
+    pub fn sites(&self) -> &Sites {
+        &self.sites
+    }
+
+    /// Which service calls which.
+    pub fn call_graph(&self) -> &CallGraph {
+        &self.call_graph
+    }
+
     /// The time of the last transaction.
     pub fn latest(&self) -> Timestamp {
         self.latest
@@ -175,6 +191,7 @@ impl State {
             Object::Cluster(o) => self.cluster = Some(*o),
             Object::Node(o) => {
                 self.claims.update_node(self.nodes.get(&o.id), Some(&o));
+                self.sites.update_node(self.nodes.get(&o.id), Some(&o));
                 self.freed.update_node(self.nodes.get(&o.id), Some(&o), now);
                 self.nodes_version = VersionMark(index);
                 self.nodes.insert(o.id.clone(), *o);
@@ -189,6 +206,7 @@ impl State {
                 self.claims.update_service(self.services.get(&o.id), Some(&o));
                 self.freed.update_service(self.services.get(&o.id), Some(&o), now);
                 self.service_configs.update(self.services.get(&o.id), &o);
+                self.call_graph.update_service(self.services.get(&o.id), Some(&o));
                 self.services.insert(o);
             }
         }
@@ -273,6 +291,7 @@ impl State {
             ObjectKind::Cluster => self.cluster = None,
             ObjectKind::Node => {
                 self.claims.update_node(self.nodes.get(id), None);
+                self.sites.update_node(self.nodes.get(id), None);
                 self.freed.update_node(self.nodes.get(id), None, now);
                 self.nodes.remove(id);
                 self.nodes_version = VersionMark(index);
@@ -292,6 +311,7 @@ impl State {
                 self.claims.update_service(self.services.get(id), None);
                 self.freed.update_service(self.services.get(id), None, now);
                 self.service_configs.remove(id);
+                self.call_graph.update_service(self.services.get(id), None);
                 self.services.remove(id);
                 self.failures.forget_service(id);
             }

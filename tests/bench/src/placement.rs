@@ -259,6 +259,7 @@ fn node(number: usize) -> Node {
         grace: None,
         volume_claims: Vec::new(),
         volume_moves: Vec::new(),
+        site: None,
         attachments: vec![],
         tls: None,
         overlay: NodeOverlay {

@@ -180,6 +180,7 @@ fn make(id: &str) -> Change {
         grace: None,
         volume_claims: Vec::new(),
         volume_moves: Vec::new(),
+        site: None,
         attachments: vec![],
         tls: None,
     })))

@@ -218,6 +218,7 @@ fn node(number: usize, (zone, rack, mood, cpus, gpus): NodeParameters) -> Node {
         grace: None,
         volume_claims: Vec::new(),
         volume_moves: Vec::new(),
+        site: None,
         attachments: vec![],
         tls: None,
     };

@@ -23,8 +23,8 @@ use shoal_model::{
     data::DataId,
     docker,
     stacks::{
-        Acquisition, Beginning, GRANTS, HISTORIES, LEASE_TIME, LeaseAction, LeaseId, Origin,
-        Outcome, Revision, RevisionNumber, StackCall,
+        Acquisition, Beginning, DECLARED_CALLS, DeclaredCalls, GRANTS, HISTORIES, LEASE_TIME,
+        LeaseAction, LeaseId, Origin, Outcome, Revision, RevisionNumber, StackCall,
     },
 };
 use std::{
@@ -65,15 +65,19 @@ pub(crate) struct Draft {
     is_unchanged: bool,
     #[serde(default)]
     shared: BTreeSet<DataId>,
+    /// `None` from the API of an earlier version.
+    #[serde(default)]
+    calls: Option<DeclaredCalls>,
 }
 
 impl Draft {
-    pub(crate) fn pack(beginning: Beginning) -> Result<Content, HistoryError> {
+    pub(crate) fn pack(stack: &str, beginning: Beginning) -> Result<Content, HistoryError> {
         let Beginning { origin, content, restores, is_unchanged, mut shared } = beginning;
         // A deployer's mounts have been checked, so it can name no other stack's volume here.
         shared.retain(|volume| content.mounts.iter().any(|mount| mount.data == *volume));
+        let calls = Some(DeclaredCalls::of(stack, &content));
         let content = Encoded::new(&content)?;
-        Ok(pack(&Draft { origin, content, restores, is_unchanged, shared })?.into())
+        Ok(pack(&Draft { origin, content, restores, is_unchanged, shared, calls })?.into())
     }
 }
 
@@ -209,7 +213,7 @@ fn begin(
     permit: Option<&Permit>,
     time: Timestamp,
 ) -> Step {
-    let Draft { origin, content, restores, is_unchanged, shared } = draft;
+    let Draft { origin, content, restores, is_unchanged, shared, calls } = draft;
     let last = HISTORIES.get(state, stack)?.and_then(|mut history| history.revisions.pop());
     let mut changes = if let Some(last) = &last
         && is_unchanged
@@ -237,6 +241,11 @@ fn begin(
         lease.revision = Some(revision.number);
         revisions::append(state, stack, revision, permit.cloned())?
     };
+    match calls {
+        Some(calls) if calls.0.is_empty() => changes.extend(DECLARED_CALLS.remove(state, stack)),
+        Some(calls) => changes.extend(DECLARED_CALLS.put(state, stack, &calls)?),
+        None => {}
+    }
     changes.extend(usage::allow_sharing(state, stack, &shared)?);
     changes.extend(LEASES.put(state, stack, &lease)?);
     Ok(changes)

@@ -2,8 +2,8 @@
 use shoal_model::{
     Change, RecordError, State,
     stacks::{
-        CONTENTS, GRANTS, HISTORIES, History, MAX_REVISIONS, RevisionNumber, USES, running_stacks,
-        uses,
+        CONTENTS, DECLARED_CALLS, GRANTS, HISTORIES, History, MAX_REVISIONS, RevisionNumber, USES,
+        running_stacks, uses,
     },
 };
 use std::cmp::Reverse;
@@ -62,6 +62,7 @@ pub(crate) fn forget_removed(
         tracing::debug!(stack, "the history of a removed stack expires");
         changes.extend(HISTORIES.remove(state, stack));
         changes.extend(GRANTS.remove(state, stack));
+        changes.extend(DECLARED_CALLS.remove(state, stack));
         for revision in &history.revisions {
             changes.extend(remove_parts(state, stack, revision.number)?);
         }

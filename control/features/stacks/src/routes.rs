@@ -108,7 +108,8 @@ async fn begin(
     let permit = author.permit.or(former_permit).map(Box::new);
     let grants =
         if permit.is_none() { Some(grants(&ctx, &stack, &beginning).await?) } else { None };
-    let packed = spawn_blocking(move || Draft::pack(beginning)).await;
+    let name = stack.clone();
+    let packed = spawn_blocking(move || Draft::pack(&name, beginning)).await;
     let packed = packed.map_err(|error| ApiError::internal(error.to_string()))??;
     let action = LeaseAction::Begin { packed, permit, grants };
     call(&ctx, &stack, &headers, action).await

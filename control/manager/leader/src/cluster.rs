@@ -193,6 +193,7 @@ pub(crate) fn create_with(
         grace: None,
         volume_claims: Vec::new(),
         volume_moves: Vec::new(),
+        site: None,
         attachments: vec![],
         tls: None,
     };

@@ -29,6 +29,7 @@ pub(crate) fn node(id: &str) -> Node {
         grace: None,
         volume_claims: Vec::new(),
         volume_moves: Vec::new(),
+        site: None,
         attachments: vec![],
         tls: None,
     }

@@ -30,6 +30,7 @@ fn node(id: &str, version: u64, name: &str) -> Node {
         grace: None,
         volume_claims: Vec::new(),
         volume_moves: Vec::new(),
+        site: None,
         attachments: vec![],
         tls: None,
     }

@@ -40,6 +40,7 @@ fn put(id: String) -> Change {
         grace: None,
         volume_claims: Vec::new(),
         volume_moves: Vec::new(),
+        site: None,
         attachments: vec![],
         tls: None,
     })))

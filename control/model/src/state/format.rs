@@ -125,11 +125,12 @@ impl State {
         if record.id == FORMAT {
             self.secrets_to_records(index);
         }
+        self.call_graph.update_record(self.records.get(&record.id).map(Arc::as_ref), Some(&record));
         self.records.insert(record.id.clone(), record);
     }
 
     pub(super) fn delete_record(&mut self, id: &str, index: u64) {
-        self.records.remove(id);
+        self.call_graph.update_record(self.records.remove(id).as_deref(), None);
         if id == FORMAT {
             self.records_to_secrets(index);
         }

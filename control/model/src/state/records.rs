@@ -52,7 +52,7 @@ impl<T: ?Sized> RecordKind<T> {
         format!("{}/{key}", self.name)
     }
 
-    fn key<'a>(&self, id: &'a str) -> Option<&'a str> {
+    pub(crate) fn key<'a>(&self, id: &'a str) -> Option<&'a str> {
         id.strip_prefix(self.name)?.strip_prefix('/')
     }
 

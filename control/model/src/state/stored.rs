@@ -3,6 +3,7 @@
 use super::{Record, State, VersionMark};
 use crate::{
     bans::ClusterBans,
+    call_graph::CallGraph,
     claims::Claims,
     dependency::{Dependency, DependencyKind},
     failures::Failures,
@@ -12,6 +13,7 @@ use crate::{
     objects::{Cluster, Network, Node},
     service_config::ServiceConfigs,
     shared::{Services, Tasks},
+    sites::Sites,
     templates::shared_tasks,
     time::Timestamp,
 };
@@ -52,6 +54,8 @@ impl State {
             index: Index::default(),
             claims: Claims::default(),
             service_configs: ServiceConfigs::default(),
+            sites: Sites::default(),
+            call_graph: CallGraph::default(),
             capacity_version: VersionMark::default(),
             nodes_version: VersionMark::default(),
             journal: Journal::default(),
@@ -106,6 +110,11 @@ impl From<Stored> for State {
             index.add(task);
             claims.update_task(None, Some(task));
         }
+        let mut sites = Sites::default();
+        nodes.values().for_each(|node| sites.update_node(None, Some(node)));
+        let mut call_graph = CallGraph::default();
+        services.values().for_each(|service| call_graph.update_service(None, Some(service)));
+        stored.records.values().for_each(|record| call_graph.update_record(None, Some(record)));
         let capacity_version = VersionMark(version);
         State {
             version,
@@ -125,6 +134,8 @@ impl From<Stored> for State {
             index,
             claims,
             service_configs,
+            sites,
+            call_graph,
             capacity_version,
             nodes_version: capacity_version,
             journal: Journal::default(),

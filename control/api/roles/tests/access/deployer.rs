@@ -444,6 +444,7 @@ fn anonymous_volumes_pass_only_within_a_stack_also_after_their_service_is_remove
             grace: None,
             volume_claims: Vec::new(),
             volume_moves: Vec::new(),
+            site: None,
             attachments: Vec::new(),
             tls: None,
         };

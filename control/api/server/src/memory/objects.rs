@@ -127,6 +127,7 @@ pub(super) fn node(id: &str, hostname: &str, role: Role, availability: Availabil
         grace: None,
         volume_claims: Vec::new(),
         volume_moves: Vec::new(),
+        site: None,
         attachments: vec![],
         tls: Some(NodeTls { root: Some(root_digest()), trust: vec![root_digest()], since: None }),
     }

@@ -55,7 +55,7 @@ impl World {
     }
 
     fn begin(&mut self, user: &str, beginning: &Beginning) -> Result<(), HistoryError> {
-        let packed = Draft::pack(beginning.clone())?;
+        let packed = Draft::pack(&self.stack, beginning.clone())?;
         let grants = Some(vec![docker::Mount::default()]);
         self.call(user, LeaseAction::Begin { packed, permit: None, grants }).map(drop)
     }

@@ -176,6 +176,7 @@ impl CertificateIssuer {
             grace: None,
             volume_claims: Vec::new(),
             volume_moves: Vec::new(),
+            site: None,
             attachments: vec![],
             tls: Some(tls),
         };

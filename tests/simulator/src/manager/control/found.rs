@@ -78,6 +78,7 @@ impl World {
             grace: None,
             volume_claims: Vec::new(),
             volume_moves: Vec::new(),
+            site: None,
             attachments: vec![],
             tls: self.tls(host).map(|tls| NodeTls {
                 root: Some(tls.certificate.root.clone()),

@@ -46,6 +46,7 @@ fn node(id: &str, role: Role) -> Node {
         grace: None,
         volume_claims: Vec::new(),
         volume_moves: Vec::new(),
+        site: None,
         attachments: vec![],
         tls: None,
     }

@@ -344,6 +344,7 @@ fn node(id: &str) -> Node {
         grace: None,
         volume_claims: Vec::new(),
         volume_moves: Vec::new(),
+        site: None,
         attachments: Vec::new(),
         tls: None,
     }
