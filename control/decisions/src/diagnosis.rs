@@ -11,6 +11,7 @@
 //! | `leader_clock` | a leader's clock that contradicts the state |
 //! | `unanswering` | running tasks that are frozen, and ports at which no task accepts connections |
 //! | `traffic` | tasks that nodes avoid, services whose clients give up, replicas without work |
+//! | `far_calls` | callers at another site than their callees |
 //! | `checks` | readiness checks that no task or too many tasks pass, or that do not work |
 //! | `requests` | routes and services whose requests all fail |
 //! | `shedding` | services whose requests the proxies reject for overload |
@@ -36,6 +37,7 @@ mod access;
 mod binds;
 mod checks;
 mod explanation;
+mod far_calls;
 mod firewall;
 mod fixed_addresses;
 mod host;
@@ -112,6 +114,7 @@ pub fn cluster_status_at(
     findings.extend(access::tokens(state, wall));
     findings.extend(unanswering::findings(state, health, |_| true));
     findings.extend(traffic::findings(state, health, |_| true));
+    findings.extend(far_calls::findings(state, |_| true));
     findings.extend(checks::findings(state, health, |_| true));
     findings.extend(ports::findings(state, |_| true));
     findings.extend(labels::findings(state));

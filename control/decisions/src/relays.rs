@@ -1,6 +1,7 @@
 //! Decides which nodes become peers of all others: managers, so that they can relay overlay packets,
 //! and nodes that others may be able to call only through the tunnel. Clusters whose nodes appear to
-//! reach each other get no additional peers.
+//! reach each other get no additional peers, except for the landmarks of [sites](crate::sites),
+//! which measure every node.
 use shoal_model::{Node, State};
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -33,6 +34,7 @@ pub(crate) fn is_behind_nat(node: &Node) -> bool {
 
 /// Ids of the nodes that are peers of all others. `present` has the reach of every node.
 pub(crate) fn relays(state: &State, present: &BTreeSet<Reach>) -> BTreeSet<String> {
+    let landmarks = state.sites().landmarks().map(|(id, _)| id.clone());
     if present.len() > 1 || present.contains(&Reach::Uncertain) {
         // One node of each pair is enough, so IPv4 nodes do not become each other's peers.
         let needs_tunnel = |node: &&Node| match Reach::of(node) {
@@ -41,7 +43,12 @@ pub(crate) fn relays(state: &State, present: &BTreeSet<Reach>) -> BTreeSet<Strin
             Some(Reach::Ipv4) | None => false,
         };
         let called = state.nodes.values().filter(needs_tunnel);
-        return state.managers().chain(called).map(|node| node.id.clone()).collect();
+        return state
+            .managers()
+            .chain(called)
+            .map(|node| node.id.clone())
+            .chain(landmarks)
+            .collect();
     }
-    BTreeSet::new()
+    landmarks.collect()
 }

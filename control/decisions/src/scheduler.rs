@@ -3,7 +3,8 @@
 //! Waiting tasks form groups, one for each service and version of its template. Groups are served
 //! in turn, one task each, the one that waits longest first. So neither a large group nor one that
 //! fits on no node delays the others. Each task gets the best node that its [`Filters`] accept: by
-//! the spread preferences, then by [`Rank`]. But the current copy of a volume decides before all
+//! the spread preferences, then by [`Rank`], which includes its site's distance ([`Affinity`]).
+//! But the current copy of a volume decides before all
 //! that ([`Volumes`]). The scheduler does not check all nodes for each task; see
 //! `docs/design/orchestration.md`.
 //!
@@ -19,6 +20,7 @@ mod volumes;
 
 use crate::{
     filters::{Filters, Refusals, load_for},
+    sites::{Affinity, SitePreference},
     stale_nodes::StaleNodes,
     volumes::{Placement, Volumes, local_volumes},
 };
@@ -90,6 +92,7 @@ impl Scheduler {
             orders: Orders::of(state, std::mem::take(&mut self.layouts)),
             holders: VolumeHolders::default(),
             volumes: Volumes::of(state),
+            affinity: Affinity::of(state),
             in_place: BTreeSet::new(),
             changes: Vec::new(),
         };
@@ -189,6 +192,7 @@ struct Call<'a> {
     orders: Orders,
     holders: VolumeHolders<'a>,
     volumes: Volumes<'a>,
+    affinity: Affinity<'a>,
     /// Ids of the tasks that got their predecessor's room.
     in_place: BTreeSet<&'a str>,
     changes: Vec<Change>,
@@ -238,7 +242,15 @@ impl<'a> Call<'a> {
             // The first turn of each group comes before the second of any.
             let group = match groups.next() {
                 Some(group) => {
-                    Group::of(self.state, group, &mut self.entries, &mut self.orders, self.now)
+                    let sites = self.site_preference(group.service);
+                    Group::of(
+                        self.state,
+                        group,
+                        sites,
+                        &mut self.entries,
+                        &mut self.orders,
+                        self.now,
+                    )
                 }
                 None if turns.is_empty() => break,
                 None => turns.pop_front(),
@@ -284,6 +296,13 @@ impl<'a> Call<'a> {
         unplaced
     }
 
+    fn site_preference(&mut self, service: &str) -> Option<SitePreference> {
+        if !self.state.sites().are_several() {
+            return None;
+        }
+        self.affinity.for_new_task(self.state.services.get(service)?)
+    }
+
     /// The counts are the node's before it gets the task.
     fn log_choice(
         &self,
@@ -302,6 +321,9 @@ impl<'a> Call<'a> {
             Placement::Preferably(nodes) if nodes.iter().any(|other| other.id == node.id) => {
                 "the node can also run the services that share the task's volumes"
             }
+            _ if group.prefers_sites() => {
+                "best eligible node by spread preferences, recent failures, sites and task counts"
+            }
             _ => "best eligible node by spread preferences, recent failures and task counts",
         };
         tracing::debug!(
@@ -311,6 +333,7 @@ impl<'a> Call<'a> {
             service_tasks = rank.of_service,
             all_tasks = rank.tasks,
             recent_failures = rank.failing,
+            site = node.site.as_ref().map(|site| site.id.0),
             reason,
             "assigning a task to a node"
         );
@@ -371,6 +394,11 @@ impl<'a> Call<'a> {
             ..*task
         };
         self.entries.add(node_index, service, &task);
+        if let Some(site) = &node.site
+            && self.entries.add_site(service, site.id)
+        {
+            self.affinity.place(&task.service_id, site.id);
+        }
         self.changes.push(Change::Put(Object::Task(task.into())));
     }
 

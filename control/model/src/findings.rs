@@ -190,6 +190,8 @@ pub enum Fault {
     ServiceOverloaded,
     /// Replicas get no work, because callers keep their connections to others.
     ReplicasIdle,
+    /// A service runs at another site than a service that it calls.
+    CallerFar,
     /// The last run of a scheduled job has failed, runs are left out, or its schedule is not valid.
     ScheduledRun,
     /// An update or a rollback stopped after a failure.

@@ -50,6 +50,7 @@ pub fn explain_service(
     findings.extend(nodes::of_service(state, id, &stopped));
     findings.extend(super::unanswering::findings(state, health, |other| other.id == id));
     findings.extend(super::traffic::findings(state, health, |other| other.id == id));
+    findings.extend(super::far_calls::findings(state, |other| other.id == id));
     findings.extend(super::checks::findings(state, health, |other| other.id == id));
     findings.extend(super::ports::findings(state, |other| other.id == id));
     let unenforced = unenforced(state, service);

@@ -33,6 +33,7 @@ mod stacks;
 mod updater;
 mod work_queue;
 
+pub(crate) use rebalance::nearer_move;
 pub use rebalance::{REBALANCE_LABEL, take_rebalance_once};
 pub use returning::continued_tasks;
 pub use revision::{Revision, revise, roll_back};

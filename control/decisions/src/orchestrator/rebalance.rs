@@ -6,15 +6,25 @@
 //! node, and the old one stops when the new one runs. A failed move changes nothing, and the
 //! service is not moved for a while. Tasks that are tied to their volumes never move, and
 //! neither does a primary.
+//!
+//! With several sites, a task also moves to a site that suits its service better ([`Affinity`]).
+//! Only a spread preference moves one to a worse site.
 use super::{
     plan::{NewTask, Plan, SlotId},
     slots::{self, Slots, live},
 };
-use crate::{filters, generic::Generic, serving::Serving, spec::host_ports, volumes::is_tied};
+use crate::{
+    filters,
+    generic::Generic,
+    serving::Serving,
+    sites::{Affinity, SitePreference},
+    spec::host_ports,
+    volumes::is_tied,
+};
 pub use shoal_labels::REBALANCE as REBALANCE_LABEL;
 use shoal_labels::Rebalance;
 use shoal_model::{
-    Load, MadeBy, Mode, Node, Service, State, Task, TaskState, UpdateStatus,
+    Load, MadeBy, Mode, Node, Service, State, Task, TaskState, Timestamp, UpdateStatus,
     bugs::{self, Bug},
     docker,
 };
@@ -69,10 +79,35 @@ pub(super) fn rebalance(plan: &mut Plan<'_>, wanted: &BTreeSet<String>) {
     let services: Vec<&Service> = wanted.iter().filter_map(|id| state.services.get(id)).collect();
     let moves = |s: &&Service| state.tasks_of_service(&s.id).filter(|t| is_under_way(t)).count();
     let mut room = MAX_MOVES.saturating_sub(services.iter().map(moves).sum());
+    let mut affinity = Affinity::of(state);
     for service in services {
-        let moved = room > 0 && plan.is_settled(&service.id) && move_one_task(plan, service);
+        let moved =
+            room > 0 && plan.is_settled(&service.id) && move_one_task(plan, &mut affinity, service);
         room -= usize::from(moved);
     }
+}
+
+/// The node at a better site to which rebalancing would move a task of the service first.
+pub(crate) fn nearer_move<'a>(
+    state: &'a State,
+    affinity: &mut Affinity<'a>,
+    service: &'a Service,
+) -> Option<&'a Node> {
+    let Mode::Replicated { .. } = service.mode() else { return None };
+    let sites = affinity.for_running_tasks(service)?;
+    let tasks = state.tasks_of_service(&service.id);
+    let running = tasks.filter(|task| task.is_wanted() && task.status.state == TaskState::Running);
+    let running = Vec::from_iter(running);
+    // A move in progress is in both places.
+    if state.tasks_of_service(&service.id).any(is_under_way) {
+        return None;
+    }
+    let mut no_id = String::new;
+    let mut plan = Plan::new(state, Timestamp::default(), &mut no_id);
+    let (task, to) = next_move(&mut plan, sites, service, &running)?;
+    let from = state.nodes.get(task.node_id.as_ref()?)?;
+    let to = state.nodes.get(&to.id)?;
+    (sites.of_node(to) < sites.of_node(from)).then_some(to)
 }
 
 fn is_under_way(task: &Task) -> bool {
@@ -83,7 +118,11 @@ fn is_under_way(task: &Task) -> bool {
 }
 
 /// Moves a task of the service if needed. Returns whether it did.
-fn move_one_task<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
+fn move_one_task<'a>(
+    plan: &mut Plan<'a>,
+    affinity: &mut Affinity<'a>,
+    service: &'a Service,
+) -> bool {
     let Mode::Replicated { replicas } = service.mode() else {
         drop_single_request(plan, service);
         return false;
@@ -103,13 +142,12 @@ fn move_one_task<'a>(plan: &mut Plan<'a>, service: &'a Service) -> bool {
     if last.is_some_and(|at| !plan.is_due(at.after(MOVE_INTERVAL))) {
         return false;
     }
-    let stays = shoal_model::PlacementGroup::of(&service.spec).is_some()
-        || running.iter().any(|task| is_tied(plan.state, service, task));
-    let next = if stays { None } else { next_move(plan, service, &running) };
-    let Some((task, node)) = next else {
+    let sites = affinity.for_running_tasks(service).unwrap_or(SitePreference::NONE);
+    let Some((task, node)) = next_move(plan, sites, service, &running) else {
         drop_single_request(plan, service);
         return false;
     };
+    tracing::debug!(task = task.id, to = node.hostname(), "rebalancing moves a task");
     plan.create(
         service,
         NewTask {
@@ -166,14 +204,29 @@ struct NodeTasks<'a> {
     tasks: Vec<&'a Task>,
     /// Whether the node can take another one.
     takes: bool,
+    /// How badly its site suits the service.
+    distance: u16,
+}
+
+impl NodeTasks<'_> {
+    /// Tasks move from the node with the highest to the node with the lowest.
+    fn burden(&self) -> (u16, usize) {
+        (self.distance, self.tasks.len())
+    }
 }
 
 /// The task to move, and its new node.
 fn next_move<'a>(
     plan: &mut Plan<'a>,
+    sites: SitePreference,
     service: &'a Service,
     running: &[&'a Task],
 ) -> Option<(&'a Task, &'a Node)> {
+    if shoal_model::PlacementGroup::of(&service.spec).is_some()
+        || running.iter().any(|task| is_tied(plan.state, service, task))
+    {
+        return None;
+    }
     let mut by_node: BTreeMap<&str, Vec<&Task>> = BTreeMap::new();
     for task in running {
         by_node.entry(task.node_id.as_deref().unwrap_or_default()).or_default().push(task);
@@ -186,7 +239,7 @@ fn next_move<'a>(
         let tasks = by_node.remove(node.id.as_str()).unwrap_or_default();
         let takes = tasks.len() < most && takes(plan, service, node);
         if takes || !tasks.is_empty() {
-            holders.push(NodeTasks { node, tasks, takes });
+            holders.push(NodeTasks { node, tasks, takes, distance: sites.of_node(node) });
         }
     }
     let preferences = placement.and_then(|p| p.preferences.as_deref()).unwrap_or_default();
@@ -242,10 +295,15 @@ fn find_imbalance<'h, 'a>(
     let sum = |group: &[&NodeTasks<'_>]| group.iter().map(|h| h.tasks.len()).sum::<usize>();
     let min_difference = MIN_DIFFERENCE - usize::from(bugs::active(Bug::MoveNeedlessly));
     let Some((descriptor, rest)) = spread.split_first() else {
-        let most = holders.iter().copied().max_by_key(|h| h.tasks.len())?;
-        let least = holders.iter().copied().filter(|h| h.takes).min_by_key(|h| h.tasks.len())?;
-        let differ = most.tasks.len() >= least.tasks.len() + min_difference;
-        return differ.then_some((most, least));
+        let from = worst(&holders)?;
+        let to = best(&holders)?;
+        if to.distance < from.distance {
+            return Some((from, to));
+        }
+        // Sites that are nearer than `to` are full, and keep their tasks.
+        let alike = holders.iter().copied().filter(|h| h.distance == to.distance);
+        let most = alike.max_by_key(|h| h.tasks.len())?;
+        return (most.tasks.len() >= to.tasks.len() + min_difference).then_some((most, to));
     };
     let mut groups: BTreeMap<&str, Vec<&NodeTasks<'_>>> = BTreeMap::new();
     for holder in holders {
@@ -255,11 +313,32 @@ fn find_imbalance<'h, 'a>(
     let least = taking.min_by_key(|g| sum(g))?;
     let most = groups.values().max_by_key(|g| sum(g))?;
     if sum(most) >= sum(least) + min_difference {
-        let from = most.iter().copied().max_by_key(|h| h.tasks.len())?;
-        let to = least.iter().copied().filter(|h| h.takes).min_by_key(|h| h.tasks.len())?;
-        return Some((from, to));
+        return Some((worst(most)?, best(least)?));
+    }
+    // The groups stay as even if one of the fullest gives a task to one with fewer. Below a further
+    // preference, that might be undone.
+    if rest.is_empty() {
+        let (fullest, others): (Vec<_>, Vec<_>) =
+            groups.values().partition(|g| sum(g) == sum(most));
+        let from = fullest.into_iter().filter_map(|group| worst(group)).max_by_key(|h| h.burden());
+        let to = others.into_iter().filter_map(|group| best(group)).min_by_key(|h| h.burden());
+        if let Some((from, to)) = from.zip(to)
+            && to.distance < from.distance
+        {
+            return Some((from, to));
+        }
     }
     groups.into_values().find_map(|group| find_imbalance(group, rest))
+}
+
+/// The node that should give up a task first.
+fn worst<'h, 'a>(holders: &[&'h NodeTasks<'a>]) -> Option<&'h NodeTasks<'a>> {
+    holders.iter().copied().filter(|h| !h.tasks.is_empty()).max_by_key(|h| h.burden())
+}
+
+/// The node that should get a task first.
+fn best<'h, 'a>(holders: &[&'h NodeTasks<'a>]) -> Option<&'h NodeTasks<'a>> {
+    holders.iter().copied().filter(|h| h.takes).min_by_key(|h| h.burden())
 }
 
 /// Value of a preference's label. Nodes without the label form one group.

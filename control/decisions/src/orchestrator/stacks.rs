@@ -1,8 +1,9 @@
 //! Holds back the first tasks with volumes until their stack is complete. Clients create a stack's
 //! services one by one, and a new volume should be made where all that share it can run.
-//! The same holds for the node of a placement group.
+//! The same holds for the node of a placement group, and for the site of a cache whose callers
+//! also use a database.
 use super::plan::Plan;
-use crate::volumes::mounts_volumes;
+use crate::{sites::has_only_callers, volumes::mounts_volumes};
 use shoal_model::{PlacementGroup, Service};
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ pub(super) fn is_arriving(plan: &mut Plan<'_>, service: &Service) -> bool {
         && crate::schedules::label(&service.spec, shoal_labels::FIRST_NODE).is_none()
         && !service.mode().is_global()
         && (service.spec.task_template.as_ref().is_some_and(mounts_volumes)
-            || PlacementGroup::of(&service.spec).is_some())
+            || PlacementGroup::of(&service.spec).is_some()
+            || has_only_callers(state, service))
         && state.tasks_of_service(&service.id).next().is_none();
     if !waits {
         return false;

@@ -3,6 +3,7 @@
 use super::order::Descriptor;
 use crate::{
     filters::{Filters, Refusal},
+    sites::Affinity,
     volumes::local_volumes,
 };
 use shoal_model::{Load, Node, State, Task, Timestamp};
@@ -43,6 +44,8 @@ pub(crate) fn candidates<'a>(state: &'a State, task: &Task, now: Timestamp) -> V
     let failing = state.failures.failing_nodes(&task.service_id, task.spec_version, now);
     let failing: BTreeSet<&str> = failing.collect();
     let volumes = local_volumes(state, task);
+    let service = state.services.get(&task.service_id);
+    let sites = service.and_then(|service| Affinity::of(state).for_new_task(service));
     let mut all: Vec<_> = state
         .nodes
         .values()
@@ -61,6 +64,7 @@ pub(crate) fn candidates<'a>(state: &'a State, task: &Task, now: Timestamp) -> V
                 refusal.is_some(),
                 branches,
                 failing.contains(id),
+                sites.map(|sites| sites.of_node(node)),
                 of_service,
                 missing_volumes,
                 load.tasks,

@@ -2,9 +2,9 @@
 use super::{
     WaitingGroup,
     node_entries::{NodeEntries, Rank, ServiceIndex},
-    order::{Descriptor, Order, Orders},
+    order::{Descriptor, Key, Order, Orders},
 };
-use crate::filters::Filters;
+use crate::{filters::Filters, sites::SitePreference};
 use shoal_model::{State, Task, Timestamp, WaitingTask};
 use std::{
     cmp::Reverse,
@@ -30,7 +30,9 @@ pub(crate) struct Group<'a> {
     counted: usize,
     /// Children of each branch, best first; filled when first needed.
     children: BTreeMap<usize, BTreeSet<(u64, Candidate, usize)>>,
-    leaves: BTreeMap<usize, Leaf>,
+    parts: BTreeMap<usize, Part>,
+    /// `None` if all sites are alike.
+    sites: Option<Box<SiteOrder>>,
 }
 
 /// The best node of a branch, with the number of the service's tasks in the branches that lead to
@@ -41,9 +43,23 @@ struct Candidate {
     rank: Rank,
 }
 
-/// The group's view of a leaf.
+struct SiteOrder {
+    preference: SitePreference,
+    /// The sites' slots, nearest first.
+    slots: Vec<u8>,
+}
+
+impl SiteOrder {
+    fn of(preference: SitePreference, order: &Order) -> SiteOrder {
+        let mut slots = Vec::from_iter((0..).take(order.slots()));
+        slots.sort_by_key(|slot| preference.of_slot(*slot));
+        SiteOrder { preference, slots }
+    }
+}
+
+/// The group's view of a part of a leaf.
 #[derive(Default)]
-struct Leaf {
+struct Part {
     /// All nodes before this position (tasks, number) are refused or in `used`.
     fresh: (u64, u32),
     /// Suitable nodes with tasks of the service, or on which it fails repeatedly.
@@ -55,6 +71,7 @@ impl<'a> Group<'a> {
     pub(crate) fn of(
         state: &'a State,
         group: WaitingGroup<'a>,
+        sites: Option<SitePreference>,
         entries: &mut NodeEntries<'a>,
         orders: &mut Orders,
         now: Timestamp,
@@ -63,8 +80,12 @@ impl<'a> Group<'a> {
         let first = state.tasks.get_by_key(&tasks.first()?.id)?;
         let service_index = entries.service_index(state, service, tasks.len());
         let filters = Filters::of(state, first);
-        let preferences = Descriptor::all(first.spec.placement.as_ref());
-        let number = orders.number(preferences, &filters.requirements, entries);
+        let key = Key {
+            preferences: Descriptor::all(first.spec.placement.as_ref()),
+            requirements: filters.requirements.clone(),
+            is_by_site: sites.is_some(),
+        };
+        let number = orders.number(key, entries);
         let order = orders.get(number);
         let failing: BTreeSet<u32> = state
             .failures
@@ -84,23 +105,28 @@ impl<'a> Group<'a> {
             counts: vec![0; order.branches()],
             counted: entries.placed(service_index, 0).len(),
             children: BTreeMap::new(),
-            leaves: BTreeMap::new(),
+            parts: BTreeMap::new(),
+            sites: sites.map(|preference| Box::new(SiteOrder::of(preference, order))),
         };
         let mut used: BTreeMap<usize, Vec<Rank>> = BTreeMap::new();
         let failing = group.failing.iter().map(|node_index| (*node_index, 0));
         for (node_index, tasks) in entries.spread(service_index).chain(failing) {
             order.path(node_index).for_each(|branch| group.counts[branch] += u64::from(tasks));
             if order.takes(node_index) {
-                used.entry(order.leaf(node_index))
+                used.entry(order.part(node_index))
                     .or_default()
                     .push(group.rank(node_index, entries));
             }
         }
-        for (leaf, ranks) in used {
+        for (part, ranks) in used {
             let used = ranks.into_iter().collect();
-            group.leaves.insert(leaf, Leaf { used, ..Leaf::default() });
+            group.parts.insert(part, Part { used, ..Part::default() });
         }
         Some(group)
+    }
+
+    pub(crate) fn prefers_sites(&self) -> bool {
+        self.sites.is_some()
     }
 
     pub(crate) fn next_task(&mut self, state: &'a State) -> Option<&'a Task> {
@@ -144,7 +170,7 @@ impl<'a> Group<'a> {
         orders: &mut Orders,
     ) -> u32 {
         let order = orders.get(self.order);
-        // Everything that ranks before the number of tasks, which need not be exactly even.
+        // Data comes before the site, and the number of tasks need not be exactly even.
         let fitness = |node_index: u32| {
             let rank = self.rank(node_index, entries);
             let counts: Vec<u64> =
@@ -158,14 +184,15 @@ impl<'a> Group<'a> {
                 && fitness(*node_index) == wanted
         };
         let nodes = holders.iter().filter(|(node_index, _)| fit(node_index));
-        let nodes =
-            nodes.map(|(node_index, has)| (Reverse(*has), entries.tasks(*node_index), *node_index));
-        nodes.min().map_or(best, |(_, _, node_index)| node_index)
+        let nodes = nodes.map(|(node_index, has)| (Reverse(*has), self.rank(*node_index, entries)));
+        nodes.min().map_or(best, |(_, rank)| rank.node_index)
     }
 
     pub(crate) fn rank(&self, node_index: u32, entries: &NodeEntries<'_>) -> Rank {
+        let distance = |sites: &SiteOrder| sites.preference.of_node(entries.get(node_index).0);
         Rank {
             failing: self.failing.contains(&node_index),
+            distance: self.sites.as_deref().map_or(0, distance),
             of_service: entries.of_service(self.service_index, node_index),
             tasks: entries.tasks(node_index),
             node_index,
@@ -174,7 +201,7 @@ impl<'a> Group<'a> {
 
     fn add_used(&mut self, node_index: u32, order: &Order, entries: &NodeEntries<'_>) {
         let rank = self.rank(node_index, entries);
-        self.leaves.entry(order.leaf(node_index)).or_default().used.insert(rank);
+        self.parts.entry(order.part(node_index)).or_default().used.insert(rank);
     }
 
     /// The best node of a branch. It is in the child with the fewest tasks of the service; among
@@ -214,15 +241,40 @@ impl<'a> Group<'a> {
         }
     }
 
+    /// Looks at a farther site only if the nearer ones have no node on which the service works.
     fn best_of_leaf(
         &mut self,
         leaf: usize,
         order: &mut Order,
         entries: &NodeEntries<'_>,
     ) -> Option<Rank> {
-        let mut at = self.leaves.entry(leaf).or_default().fresh;
+        if self.sites.is_none() {
+            return self.best_of_part(order.part_of(leaf, 0), order, entries);
+        }
+        let mut best: Option<Rank> = None;
+        for position in 0..order.slots() {
+            let sites = self.sites.as_ref()?;
+            let slot = sites.slots[position];
+            if best
+                .is_some_and(|best| !best.failing && best.distance < sites.preference.of_slot(slot))
+            {
+                break;
+            }
+            let of_site = self.best_of_part(order.part_of(leaf, slot), order, entries);
+            best = best.into_iter().chain(of_site).min();
+        }
+        best
+    }
+
+    fn best_of_part(
+        &mut self,
+        part: usize,
+        order: &mut Order,
+        entries: &NodeEntries<'_>,
+    ) -> Option<Rank> {
+        let mut at = self.parts.entry(part).or_default().fresh;
         let fresh = loop {
-            let Some((tasks, node_index)) = order.next(leaf, at, entries) else { break None };
+            let Some((tasks, node_index)) = order.next(part, at, entries) else { break None };
             let rank = self.rank(node_index, entries);
             // `used` has the nodes with tasks of the service, and those on which it fails.
             let used = rank.failing || rank.of_service > 0;
@@ -232,19 +284,19 @@ impl<'a> Group<'a> {
             }
             at = (tasks, node_index + 1);
         };
-        self.leaves.entry(leaf).or_default().fresh = at;
-        fresh.or_else(|| self.best_used(leaf, entries))
+        self.parts.entry(part).or_default().fresh = at;
+        fresh.or_else(|| self.best_used(part, entries))
     }
 
-    fn best_used(&mut self, leaf: usize, entries: &NodeEntries<'_>) -> Option<Rank> {
+    fn best_used(&mut self, part: usize, entries: &NodeEntries<'_>) -> Option<Rank> {
         loop {
-            let first = *self.leaves.get(&leaf)?.used.first()?;
+            let first = *self.parts.get(&part)?.used.first()?;
             let now = self.rank(first.node_index, entries);
             let refused = !entries.has_room(first.node_index, self.service_index, &self.filters);
             if now == first && !refused {
                 return Some(first);
             }
-            let used = &mut self.leaves.get_mut(&leaf)?.used;
+            let used = &mut self.parts.get_mut(&part)?.used;
             used.remove(&first);
             if !refused {
                 used.insert(now);

@@ -2,12 +2,13 @@
 //! each task. The test compares the scheduler with it.
 use super::{Scheduler, order::Descriptor};
 use crate::filters::{Filters, Refusals};
+use crate::sites::Affinity;
 use crate::volumes::local_volumes;
 use proptest::prelude::*;
 use shoal_model::{
     Availability, Change, GenericResource, Load, Meta, Node, NodeDescription, NodeOverlay,
-    NodeState, NodeStatus, Object, Role, Service, State, Task, TaskState, TaskStatus, Timestamp,
-    docker,
+    NodeSite, NodeState, NodeStatus, Object, Role, Service, SiteId, State, Task, TaskState,
+    TaskStatus, Timestamp, docker,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,8 +25,8 @@ struct Naive<'a> {
 }
 
 /// Tasks of the service in the branches that lead to a node, whether the service fails there, tasks
-/// of the service, missing volumes, tasks, id.
-type Candidate<'a> = (Vec<usize>, bool, usize, usize, u64, &'a str);
+/// of the service, missing volumes, tasks, id. The site's distance comes before the service's tasks.
+type Candidate<'a> = (Vec<usize>, bool, Option<u16>, usize, usize, u64, &'a str);
 
 fn by_id(state: &State) -> BTreeMap<String, Task> {
     state.tasks.values().map(|task| (task.id.clone(), task.clone())).collect()
@@ -122,7 +123,7 @@ impl<'a> Naive<'a> {
     fn best(&self, task: &Task) -> Option<&'a str> {
         let nodes: Vec<&Node> = self.state.nodes.values().collect();
         let preferences = Descriptor::all(task.spec.placement.as_ref());
-        Some(self.candidate(task, &nodes, &preferences)?.5)
+        Some(self.candidate(task, &nodes, &preferences)?.6)
     }
 
     fn candidate(
@@ -137,12 +138,22 @@ impl<'a> Naive<'a> {
                 self.state.failures.failing_nodes(service, version, self.now).collect();
             let fitting = nodes.iter().filter(|n| self.fits(task, &n.id));
             let volumes = local_volumes(self.state, task);
+            let sites = Affinity::of(self.state).for_new_task(&self.state.services[service]);
             let rank = |n: &&'a Node| {
                 let id = n.id.as_str();
                 let of_service = self.of_service(service, id);
                 let has = &n.description.as_ref().unwrap().volumes;
                 let missing = volumes.iter().filter(|name| !has.contains(name)).count();
-                (Vec::new(), failing.contains(id), of_service, missing, self.load(id).tasks, id)
+                let distance = sites.map(|sites| sites.of_node(n));
+                (
+                    Vec::new(),
+                    failing.contains(id),
+                    distance,
+                    of_service,
+                    missing,
+                    self.load(id).tasks,
+                    id,
+                )
             };
             return fitting.map(rank).min();
         };
@@ -418,6 +429,26 @@ fn state(
     state
 }
 
+/// Gives the nodes these sites in turn, with 0 for none, and has each service call one more, which
+/// runs on the first node.
+fn add_sites_and_calls(state: &mut State, sites: &[u8]) {
+    let nodes = Vec::from_iter(state.nodes.values().cloned());
+    for (node, site) in nodes.into_iter().zip(sites.iter().cycle()) {
+        let site = (*site > 0).then(|| NodeSite::member(SiteId(*site)));
+        put(state, NOW, Object::Node(Box::new(Node { site, ..node })));
+    }
+    let callee = service(9, (0, 0, 0, 0, 0, 0));
+    for mut caller in Vec::from_iter(state.services.values().cloned()) {
+        caller.observed_callees.push(callee.name().to_owned());
+        put(state, NOW, Object::Service(Arc::new(caller)));
+    }
+    let mut running = task("callee".to_owned(), &callee, 1, 1);
+    running.node_id = Some("n0".to_owned());
+    running.status.state = TaskState::Running;
+    put(state, NOW, Object::Service(Arc::new(callee)));
+    put(state, NOW, Object::Task(running.into()));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -451,5 +482,35 @@ proptest! {
         let written = serde_json::to_string(&state).unwrap();
         let read: State = serde_json::from_str(&written).unwrap();
         prop_assert!(read == state, "the index is no function of the tasks");
+    }
+
+    #[test]
+    fn with_sites_it_also_decides_as_the_reference_does(
+        nodes in prop::collection::vec((0..4u8, 0..3u8, 0..6u8, 0..5u8, 0..3u8), 1..9),
+        services in prop::collection::vec((0..5u8, 0..2u8, 0..2u8, 0..4u8, 0..1u8, 0..3u8), 1..5),
+        tasks in prop::collection::vec((0..5u8, 1..3u8, 0..12u8, 0..9u8, 0..4u8), 0..60),
+        other_sites in prop::collection::vec(0..4u8, 1..8),
+    ) {
+        let mut state = state(&nodes, &services, &tasks);
+        add_sites_and_calls(&mut state, &[&[2], &other_sites[..]].concat());
+        prop_assert_eq!(Scheduler::default().schedule(&state, NOW), naive(&state, NOW, usize::MAX));
+    }
+
+    #[test]
+    fn on_one_lan_calls_change_no_placement(
+        nodes in prop::collection::vec((0..4u8, 0..3u8, 0..6u8, 0..5u8, 0..3u8), 1..9),
+        services in prop::collection::vec((0..5u8, 0..2u8, 0..2u8, 0..4u8, 0..3u8, 0..3u8), 1..5),
+        tasks in prop::collection::vec((0..5u8, 1..3u8, 0..12u8, 0..9u8, 0..4u8), 0..60),
+        // While the leader looks for a second site, only some nodes have the first.
+        sites in prop::collection::vec(0..2u8, 1..9),
+    ) {
+        let mut state = state(&nodes, &services, &tasks);
+        add_sites_and_calls(&mut state, &sites);
+        let with_calls = Scheduler::default().schedule(&state, NOW);
+        for service in Vec::from_iter(state.services.values().cloned()) {
+            let service = Service { observed_callees: Vec::new(), ..service };
+            put(&mut state, NOW, Object::Service(Arc::new(service)));
+        }
+        prop_assert_eq!(with_calls, naive(&state, NOW, usize::MAX));
     }
 }

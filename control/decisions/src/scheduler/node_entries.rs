@@ -1,13 +1,18 @@
 //! Nodes with their loads during one call.
-use crate::filters::{Filters, Refusal};
-use shoal_model::{IdKey, Load, Node, State, Task};
+use crate::{
+    filters::{Filters, Refusal},
+    sites::SiteSet,
+};
+use shoal_model::{IdKey, Load, Node, SiteId, State, Task};
 use std::{borrow::Cow, collections::BTreeMap};
 
-/// Rank of a node for a task, best first: the service does not fail there, fewest tasks of the
-/// service, fewest tasks, lowest id.
+/// Rank of a node for a task, best first: the service does not fail there, nearest site, fewest
+/// tasks of the service, fewest tasks, lowest id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Rank {
     pub(crate) failing: bool,
+    /// By the service's [`SitePreference`](crate::sites::SitePreference); 0 without one.
+    pub(crate) distance: u16,
     pub(crate) of_service: u32,
     pub(crate) tasks: u64,
     /// Number of the node, in order of ids.
@@ -16,7 +21,8 @@ pub(crate) struct Rank {
 
 impl Rank {
     /// Before all others.
-    pub(crate) const FIRST: Rank = Rank { failing: false, of_service: 0, tasks: 0, node_index: 0 };
+    pub(crate) const FIRST: Rank =
+        Rank { failing: false, distance: 0, of_service: 0, tasks: 0, node_index: 0 };
 }
 
 /// Nodes by number.
@@ -41,6 +47,8 @@ pub(crate) struct Spread {
     leaving: BTreeMap<u32, u64>,
     /// Nodes of the tasks placed in this call, in order.
     placed: Vec<u32>,
+    /// Their sites.
+    sites: SiteSet,
 }
 
 /// Number of tasks on each node.
@@ -182,7 +190,12 @@ impl<'a> NodeEntries<'a> {
         }
         let task_counts = TaskCounts::of(task_counts, expected, self.entries.len());
         let service_index = ServiceIndex(self.spreads.len());
-        self.spreads.push(Spread { task_counts, leaving: BTreeMap::new(), placed: Vec::new() });
+        self.spreads.push(Spread {
+            task_counts,
+            leaving: BTreeMap::new(),
+            placed: Vec::new(),
+            sites: SiteSet::default(),
+        });
         self.services.insert(service, service_index);
         service_index
     }
@@ -221,6 +234,14 @@ impl<'a> NodeEntries<'a> {
     ) -> bool {
         let (node, load) = self.get(node_index);
         filters.has_room(node, load, || self.replicas(service, node_index))
+    }
+
+    /// Notes the site of a placed task. Returns whether it is the service's first there in this call.
+    pub(crate) fn add_site(&mut self, service: ServiceIndex, site: SiteId) -> bool {
+        let sites = &mut self.spreads[service.0].sites;
+        let is_first = !sites.contains(site);
+        sites.insert(site);
+        is_first
     }
 
     pub(crate) fn add(&mut self, node_index: u32, service: ServiceIndex, task: &Task) {

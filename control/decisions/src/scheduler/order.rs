@@ -1,7 +1,13 @@
 //! Nodes grouped by spread preferences, each leaf in order of load. Groups of tasks with the same
 //! preferences, constraints, platforms and drivers share one order.
+//!
+//! For services that prefer some sites, each leaf has a **part** for each site. Otherwise the whole
+//! leaf is one part.
 use super::node_entries::NodeEntries;
-use crate::filters::{NodeRequirements, takes_tasks};
+use crate::{
+    filters::{NodeRequirements, takes_tasks},
+    sites::site_slot,
+};
 use shoal_model::{Node, State, docker};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -58,8 +64,13 @@ impl Descriptor {
 /// constraints at a time; further ones are rebuilt in each call.
 const MAX_LAYOUTS: usize = 16;
 
-/// Preferences and requirements.
-type Key = (Vec<Descriptor>, Arc<NodeRequirements>);
+/// What a layout depends on.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Key {
+    pub(crate) preferences: Vec<Descriptor>,
+    pub(crate) requirements: Arc<NodeRequirements>,
+    pub(crate) is_by_site: bool,
+}
 
 /// Layouts of the last call. They are valid until a node changes.
 #[derive(Debug, Default)]
@@ -91,16 +102,11 @@ impl Orders {
         Layouts { nodes_version: before.nodes_version, known: known.take(MAX_LAYOUTS).collect() }
     }
 
-    pub(crate) fn number(
-        &mut self,
-        preferences: Vec<Descriptor>,
-        requirements: &Arc<NodeRequirements>,
-        entries: &NodeEntries<'_>,
-    ) -> usize {
+    pub(crate) fn number(&mut self, key: Key, entries: &NodeEntries<'_>) -> usize {
         let Orders { orders, numbers, before } = self;
-        *numbers.entry((preferences, requirements.clone())).or_insert_with_key(|key| {
+        *numbers.entry(key).or_insert_with_key(|key| {
             let known = before.known.remove(key);
-            let layout = known.unwrap_or_else(|| Layout::of(&key.0, &key.1, entries).into());
+            let layout = known.unwrap_or_else(|| Layout::of(key, entries).into());
             orders.push(Order::of(layout, entries));
             orders.len() - 1
         })
@@ -115,10 +121,25 @@ impl Orders {
 #[derive(Debug)]
 pub(crate) struct Layout {
     branches: Vec<Branch>,
-    /// Leaf of each node, and whether the node is suitable.
-    leaves: Vec<(usize, bool)>,
-    /// Suitable nodes with their leaf.
+    /// By the nodes' numbers.
+    positions: Vec<Position>,
+    /// Parts of each leaf, one for each slot of a site.
+    slots: usize,
+    /// Suitable nodes with their part.
     takers: Vec<(usize, u32)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Position {
+    leaf: usize,
+    slot: u8,
+    is_suitable: bool,
+}
+
+impl Position {
+    fn part(self, slots: usize) -> usize {
+        self.leaf * slots + usize::from(self.slot)
+    }
 }
 
 #[derive(Default, Debug)]
@@ -128,18 +149,14 @@ struct Branch {
 }
 
 impl Layout {
-    fn of(
-        preferences: &[Descriptor],
-        requirements: &NodeRequirements,
-        entries: &NodeEntries<'_>,
-    ) -> Layout {
-        let (mut branches, mut leaves) = (vec![Branch::default()], Vec::new());
+    fn of(key: &Key, entries: &NodeEntries<'_>) -> Layout {
+        let mut branches = vec![Branch::default()];
+        let mut positions = Vec::new();
         let mut by_value: BTreeMap<(usize, &str), usize> = BTreeMap::new();
-        let mut takers = Vec::new();
         for node_index in entries.all() {
             let (node, _) = entries.get(node_index);
             let mut at = 0;
-            for preference in preferences {
+            for preference in &key.preferences {
                 at = *by_value.entry((at, preference.value(node))).or_insert_with(|| {
                     let child = branches.len();
                     branches[at].children.push(child);
@@ -147,29 +164,35 @@ impl Layout {
                     child
                 });
             }
-            let takes = takes_tasks(node) && requirements.refusal(node).is_none();
-            leaves.push((at, takes));
-            takers.extend(takes.then_some((at, node_index)));
+            positions.push(Position {
+                leaf: at,
+                slot: if key.is_by_site { site_slot(node) } else { 0 },
+                is_suitable: takes_tasks(node) && key.requirements.refusal(node).is_none(),
+            });
         }
+        let slots = 1 + positions.iter().map(|at| usize::from(at.slot)).max().unwrap_or(0);
+        let suitable = positions.iter().zip(entries.all()).filter(|(at, _)| at.is_suitable);
+        let mut takers =
+            Vec::from_iter(suitable.map(|(at, node_index)| (at.part(slots), node_index)));
         takers.sort_unstable();
-        Layout { branches, leaves, takers }
+        Layout { branches, positions, slots, takers }
     }
 }
 
 /// A layout with its nodes in order of load.
 pub(crate) struct Order {
     layout: Arc<Layout>,
-    /// Suitable nodes of each leaf by (tasks, number). The number of tasks may be outdated;
+    /// Suitable nodes of each part by (tasks, number). The number of tasks may be outdated;
     /// [`Order::next`] corrects it.
     nodes: Vec<BTreeSet<(u64, u32)>>,
 }
 
 impl Order {
     fn of(layout: Arc<Layout>, entries: &NodeEntries<'_>) -> Order {
-        let mut nodes = vec![BTreeSet::new(); layout.branches.len()];
-        for leaf in layout.takers.chunk_by(|a, b| a.0 == b.0) {
+        let mut nodes = vec![BTreeSet::new(); layout.branches.len() * layout.slots];
+        for part in layout.takers.chunk_by(|a, b| a.0 == b.0) {
             // Building a set at once is faster than inserting.
-            nodes[leaf[0].0] = leaf
+            nodes[part[0].0] = part
                 .iter()
                 .map(|(_, node_index)| (entries.tasks(*node_index), *node_index))
                 .collect();
@@ -185,28 +208,44 @@ impl Order {
         &self.layout.branches[branch].children
     }
 
-    pub(crate) fn leaf(&self, node_index: u32) -> usize {
-        self.layout.leaves[node_index as usize].0
+    /// The number of parts in each leaf.
+    pub(crate) fn slots(&self) -> usize {
+        self.layout.slots
+    }
+
+    pub(crate) fn part(&self, node_index: u32) -> usize {
+        self.position(node_index).part(self.layout.slots)
+    }
+
+    /// The part of a leaf for a site's slot.
+    pub(crate) fn part_of(&self, leaf: usize, slot: u8) -> usize {
+        Position { leaf, slot, is_suitable: true }.part(self.layout.slots)
+    }
+
+    fn position(&self, node_index: u32) -> Position {
+        self.layout.positions[node_index as usize]
     }
 
     /// Whether the node is suitable, apart from its load.
     pub(crate) fn takes(&self, node_index: u32) -> bool {
-        self.layout.leaves[node_index as usize].1
+        self.position(node_index).is_suitable
     }
 
     /// The node's leaf and all branches above it.
     pub(crate) fn path(&self, node_index: u32) -> impl Iterator<Item = usize> + '_ {
-        std::iter::successors(Some(self.leaf(node_index)), |at| self.layout.branches[*at].parent)
+        std::iter::successors(Some(self.position(node_index).leaf), |at| {
+            self.layout.branches[*at].parent
+        })
     }
 
-    /// The first node of a leaf from position `from` on, by (tasks, number).
+    /// The first node of a part from position `from` on, by (tasks, number).
     pub(crate) fn next(
         &mut self,
-        leaf: usize,
+        part: usize,
         from: (u64, u32),
         entries: &NodeEntries<'_>,
     ) -> Option<(u64, u32)> {
-        let nodes = &mut self.nodes[leaf];
+        let nodes = &mut self.nodes[part];
         loop {
             let entry @ (tasks, node_index) = *nodes.range(from..).next()?;
             let now = entries.tasks(node_index);

@@ -404,6 +404,13 @@ entries! {
                 Otherwise enlarge the callers' pools, or limit the lifetime of their connections.",
             guide: "network/load-balancing.md#choose-a-frontend",
         }
+        CallerFar {
+            meaning: "A service runs at another site than a service that it calls, so each call \
+                takes a round trip between the sites.",
+            fix: "Run `shoal service update --rebalance SERVICE` for the service that the finding \
+                names. If both have data, move the volumes of one to the other's site.",
+            guide: "deploy/sites.md#move-running-tasks",
+        }
         RequestsUnbalanced {
             meaning: "A node's mesh proxy does not work. The node balances connections instead of \
                 requests, and rejects callers that a policy limits to methods or paths.",
