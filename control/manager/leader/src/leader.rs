@@ -14,6 +14,8 @@
 //! | `verdicts` | judges the steps of verified updates |
 //! | `raft_members` | removes demoted managers from the Raft cluster |
 //! | `scaler` | makes replicas follow the load |
+//! | `sites` | has round trips measured, and stores the nodes' sites |
+//! | `callees` | stores which services call each other |
 //! | `moves` | directs the moves of volumes |
 //! | `marks` | tells nodes the generations of their volumes |
 //! | `polls` | calls nodes for the features' tasks ([`crate::feature`]) |
@@ -23,6 +25,7 @@
 //! The assignment publisher and the nodes' sessions are in [`crate::sessions`], and the tasks for the HTTP
 //! proxy in [`crate::http`].
 
+mod callees;
 pub(crate) mod format;
 mod lateness;
 mod moves;
@@ -31,6 +34,7 @@ pub(crate) mod raft_members;
 pub(crate) mod reconciler;
 mod rotation;
 mod scaler;
+pub(crate) mod sites;
 mod slow_lines;
 pub(crate) mod statuses;
 mod tunnels;
@@ -64,6 +68,7 @@ use shoal_model::{
     Change, Node, NodeState, Object, Role, State, manager_timeout, max_reconnect_interval,
     reconnect_spread,
 };
+use sites::SiteFinder;
 use statuses::StatusWriter;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Mutex, time::timeout};
@@ -91,7 +96,7 @@ pub(crate) struct Term {
     pub(crate) authorities: Arc<AuthorityCache>,
     pub(crate) issuer: CertificateIssuer,
     pub(crate) log_broker: Arc<LogBroker>,
-    pub(crate) path_reports: PathReports,
+    pub(crate) path_reports: Arc<PathReports>,
     pub(crate) health_reports: HealthReports,
     pub(crate) image_sources: Arc<ImageSources>,
     pub(crate) bans: Arc<BanPublisher>,
@@ -240,6 +245,11 @@ async fn start(
     supervisor.start("requests", requests.clone(), Requests::run);
     let scaler = ScalerTask::new(store.clone(), traffic.clone(), http.clone());
     supervisor.start("scaling", scaler.clone(), ScalerTask::run);
+    let path_reports = Arc::<PathReports>::default();
+    let sites =
+        SiteFinder::new(&shared.node_id, store.clone(), sessions.clone(), path_reports.clone());
+    supervisor.start("sites", sites.clone(), SiteFinder::run);
+    supervisor.start("callees", (store.clone(), traffic.clone()), callees::run);
     let moves = Moves::new(store.clone(), shared.credentials.subscribe(), shared.dialer.clone());
     supervisor.start("moves", moves.clone(), Moves::run);
     supervisor.start("marks", moves.clone(), Moves::keep_marks);
@@ -260,6 +270,7 @@ async fn start(
         update_limiter,
         publisher,
         statuses,
+        sites,
         strays,
         stop: stop.clone(),
     };
@@ -278,7 +289,7 @@ async fn start(
         authorities,
         issuer,
         log_broker: Arc::new(log_broker),
-        path_reports: PathReports::default(),
+        path_reports,
         health_reports: HealthReports::default(),
         image_sources: Arc::default(),
         bans,

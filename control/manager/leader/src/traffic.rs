@@ -50,6 +50,8 @@ pub(crate) struct NodeTraffic {
     pub(crate) cpu: BTreeMap<String, u64>,
     /// The lookups and connections of its own tasks.
     pub(crate) calls: CallReport,
+    /// The services that its own tasks have called during a sample.
+    pub(crate) sampled_calls: CallReport,
 }
 
 /// The reports of one term.
@@ -124,7 +126,8 @@ impl Reports {
                 let report = decoded(node, report)?;
                 let known = store.read(|state| known(state, report));
                 let known = known.ok_or_else(|| shoal_identity::unknown_node(node))?;
-                if known.traffic.has_counts() || !known.cpu.is_empty() || !known.calls.is_empty() {
+                let has_calls = !known.calls.is_empty() || !known.sampled_calls.is_empty();
+                if known.traffic.has_counts() || !known.cpu.is_empty() || has_calls {
                     // There may be no reader.
                     let _ = self.readers.send(Arc::new(known));
                 }
@@ -173,13 +176,22 @@ fn decoded(node: &str, report: TrafficReport) -> Result<NodeTraffic, Status> {
         })?,
     };
     let traffic = Traffic { micros: micros.min(MAX_MICROS), services, routes, spans: Vec::new() };
-    let calls = match report.calls.as_slice() {
-        [] => CallReport::new(),
-        json => serde_json::from_slice(json).map_err(|e| {
-            Status::invalid_argument(format!("cannot read the report of the tasks' calls: {e}"))
-        })?,
-    };
-    Ok(NodeTraffic { node: node.to_owned(), traffic, calls, cpu: report.cpu.into_iter().collect() })
+    Ok(NodeTraffic {
+        node: node.to_owned(),
+        traffic,
+        calls: decoded_calls(&report.calls)?,
+        sampled_calls: decoded_calls(&report.sampled_calls)?,
+        cpu: report.cpu.into_iter().collect(),
+    })
+}
+
+fn decoded_calls(json: &[u8]) -> Result<CallReport, Status> {
+    if json.is_empty() {
+        return Ok(CallReport::new());
+    }
+    serde_json::from_slice(json).map_err(|e| {
+        Status::invalid_argument(format!("cannot read the report of the tasks' calls: {e}"))
+    })
 }
 
 /// What the state knows of a report. `None` if the node was removed.
@@ -210,6 +222,7 @@ fn known(state: &State, mut report: NodeTraffic) -> Option<NodeTraffic> {
         is_own(task)
     });
     report.calls.retain(|task, _| is_own(task));
+    report.sampled_calls.retain(|task, _| is_own(task));
     Some(report)
 }
 

@@ -23,7 +23,7 @@ use shoal_decisions::renewal_at;
 use shoal_identity::NodeCertificate;
 use shoal_model::{FaultyPath, NearlyFullDisk, NodeHealth, PathFault, Timestamp};
 use shoal_network::{Plane, Standing};
-use shoal_rpc::{HealthReport, dispatcher_client::DispatcherClient};
+use shoal_rpc::{HealthReport, HealthReportAck, dispatcher_client::DispatcherClient};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -85,6 +85,8 @@ pub(crate) struct HealthMonitor {
     /// Seconds by which this clock is ahead of the leader's, by its last answer.
     clock_ahead: Mutex<i64>,
     clock_was_set: Notify,
+    /// Whether the leader wants samples of the tasks' calls, by its last answer.
+    samples_calls: watch::Sender<bool>,
     /// Whether a session has begun since the blocked paths were last tried.
     has_new_session: AtomicBool,
     ejections: Mutex<Ejections>,
@@ -99,6 +101,7 @@ impl HealthMonitor {
             health: watch::Sender::default(),
             clock_ahead: Mutex::default(),
             clock_was_set: Notify::new(),
+            samples_calls: watch::Sender::default(),
             has_new_session: AtomicBool::new(false),
             ejections: Mutex::default(),
             ports: Mutex::default(),
@@ -109,6 +112,11 @@ impl HealthMonitor {
     /// The last report.
     pub(crate) fn present(&self) -> NodeHealth {
         self.health.borrow().clone()
+    }
+
+    /// Whether the leader wants samples of the tasks' calls.
+    pub(crate) fn samples_calls(&self) -> watch::Receiver<bool> {
+        self.samples_calls.subscribe()
     }
 
     /// Reads the sources again and again. Never returns.
@@ -351,7 +359,13 @@ impl HealthMonitor {
         loop {
             let json = serde_json::to_vec(&*health.borrow_and_update()).unwrap_or_default();
             match client.report_health(HealthReport { health: json }).await {
-                Ok(answer) => self.compare_clock(answer.into_inner().time),
+                Ok(answer) => {
+                    let HealthReportAck { time, samples_calls } = answer.into_inner();
+                    self.compare_clock(time);
+                    if *self.samples_calls.borrow() != samples_calls {
+                        self.samples_calls.send_replace(samples_calls);
+                    }
+                }
                 Err(status) => {
                     tracing::debug!(%status, "the manager does not take the report");
                     // Until the next report, the leader would name what the last one had.

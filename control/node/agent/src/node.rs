@@ -97,9 +97,9 @@ impl SessionHandler for Node {
     fn report_paths(
         self: &Arc<Self>,
         channel: Channel,
-        id: String,
+        probe: shoal_rpc::ProbePaths,
     ) -> impl Future<Output = ()> + Send + 'static {
-        paths::report(Arc::clone(&self.context), channel, id)
+        paths::report(Arc::clone(&self.context), channel, probe)
     }
 
     fn silent_peers(&self) -> watch::Receiver<BTreeSet<String>> {
@@ -123,7 +123,8 @@ impl SessionHandler for Node {
     }
 
     fn report_traffic(&self, channel: Channel) -> impl Future<Output = ()> + Send {
-        traffic::report(Arc::clone(&self.context), self.assignments.subscribe(), channel)
+        let context = Arc::clone(&self.context);
+        traffic::report(context, self.assignments.subscribe(), self.health.samples_calls(), channel)
     }
 
     fn share(

@@ -400,7 +400,7 @@ impl<B: SessionHandler> Session<B> {
             Some(Kind::ProbePaths(probe)) => {
                 let (handler, id) = (Arc::clone(&self.handler), probe.id.clone());
                 let report =
-                    move |channel| async move { handler.report_paths(channel, probe.id).await };
+                    move |channel| async move { handler.report_paths(channel, probe).await };
                 subscriptions.begin(&self.config, id, report);
             }
             Some(Kind::Unsubscribe(gone)) => subscriptions.end(&gone.id),

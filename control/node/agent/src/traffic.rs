@@ -37,6 +37,7 @@ type Assignments = watch::Receiver<Option<Arc<NodeAssignment>>>;
 pub(crate) async fn report(
     context: Arc<RunnerContext>,
     mut assignments: Assignments,
+    samples_calls: watch::Receiver<bool>,
     channel: Channel,
 ) {
     let mut leader = DispatcherClient::new(channel);
@@ -52,7 +53,7 @@ pub(crate) async fn report(
                 Ok(())
             }
             _ = admit_gaps(&context, &reports) => Ok(()),
-            _ = calls::report(&context, assignments.clone(), &reports) => Ok(()),
+            _ = calls::report(&context, assignments.clone(), samples_calls.clone(), &reports) => Ok(()),
             _ = measure_cpu(&context, &mut assignments, &reports) => Ok(()),
         };
         if let Err(status) = ended {

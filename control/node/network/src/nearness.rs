@@ -3,14 +3,12 @@ pub(crate) mod schedule;
 
 use crate::tables::{Endpoints, NodeLinks, task_states};
 use shoal_decisions::traffic::{Backend, FrontendKind, TaskStates, TrafficState, Viewpoint};
-use shoal_model::{NodeTable, TableService, TableTask};
+use shoal_model::{NodeTable, SAME_SITE, TableService, TableTask};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-/// Round trips within one site differ by less than this.
-const SAME_SITE: Duration = Duration::from_millis(5);
 /// A stored round trip changes only by more than this and a quarter, so that jitter rewrites no table.
 const JITTER: Duration = Duration::from_millis(2);
 

@@ -375,8 +375,11 @@ pub struct LogAck {}
 pub struct ProbePaths {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
+    /// ids; if there are any, only the round trips to these are wanted
+    #[prost(string, repeated, tag = "2")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PathReport {
     /// as in ProbePaths
     #[prost(string, tag = "1")]
@@ -387,6 +390,18 @@ pub struct PathReport {
     /// why there is none
     #[prost(string, tag = "3")]
     pub error: ::prost::alloc::string::String,
+    /// instead of `overlay`: those of `ProbePaths.nodes` that respond
+    #[prost(message, repeated, tag = "4")]
+    pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoundTrip {
+    /// id
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// the shortest of one measurement
+    #[prost(uint64, tag = "2")]
+    pub micros: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PathReportAck {}
@@ -402,6 +417,9 @@ pub struct HealthReportAck {
     /// ns since the epoch
     #[prost(int64, tag = "1")]
     pub time: i64,
+    /// the cluster has several sites, so the leader wants `sampled_calls`
+    #[prost(bool, tag = "2")]
+    pub samples_calls: bool,
 }
 /// At most MAX_TRAFFIC_REPORT bytes.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -418,6 +436,9 @@ pub struct TrafficReport {
     /// JSON, model::CallReport; may be empty
     #[prost(bytes = "vec", tag = "4")]
     pub calls: ::prost::alloc::vec::Vec<u8>,
+    /// the same of all tasks, with only their calls to services in some seconds
+    #[prost(bytes = "vec", tag = "5")]
+    pub sampled_calls: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrafficAck {}

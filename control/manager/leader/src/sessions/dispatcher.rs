@@ -129,7 +129,8 @@ impl Dispatcher for DispatcherService {
     ) -> Result<Response<HealthReportAck>, Status> {
         let node = Peer::of(&request)?.node()?.node_id.clone();
         self.0.term()?.health_reports.receive(&node, &request.get_ref().health)?;
-        Ok(Response::new(HealthReportAck { time: clock::now().0 }))
+        let samples_calls = self.0.store.read(|state| state.sites().are_several());
+        Ok(Response::new(HealthReportAck { time: clock::now().0, samples_calls }))
     }
 
     async fn leave(&self, request: Request<LeaveRequest>) -> Result<Response<LeaveReply>, Status> {
@@ -264,6 +265,7 @@ pub(crate) struct SessionContext {
     pub(crate) update_limiter: Arc<UpdateLimiter>,
     pub(crate) publisher: Arc<AssignmentPublisher>,
     pub(crate) statuses: statuses::Sender,
+    pub(crate) sites: Arc<crate::leader::sites::SiteFinder>,
     pub(crate) strays: crate::leader::reconciler::Strays,
     pub(crate) stop: CancellationToken,
 }
@@ -413,6 +415,7 @@ impl SessionTask {
                 if self.is_of_daemon() {
                     let round_trip = Duration::from_millis(heartbeat.round_trip_ms.into());
                     self.context.heartbeats.handle_delay(&self.node, round_trip);
+                    self.context.sites.handle_heartbeat(&self.node, round_trip);
                 }
                 let ack = HeartbeatAck { sent_ms: heartbeat.sent_ms };
                 let _ = self.session.send(Kind::HeartbeatAck(ack));

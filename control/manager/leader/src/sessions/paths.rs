@@ -1,6 +1,7 @@
 //! Requests reports of the nodes' paths to the other nodes.
 use super::SessionHandle;
 use parking_lot::{Mutex, MutexGuard};
+use shoal_decisions::SiteProbe;
 use shoal_identity::id;
 use shoal_model::Overlay;
 use shoal_rpc::{PathReport, ProbePaths, manager_message::Kind};
@@ -42,7 +43,7 @@ impl ProbePace {
 /// A report that was requested from a node.
 struct Expected {
     node: String,
-    report: oneshot::Sender<Result<Overlay, String>>,
+    report: oneshot::Sender<PathReport>,
 }
 
 /// The reports that were requested in this term and have not arrived, by id.
@@ -61,15 +62,40 @@ impl PathReports {
         session: &SessionHandle,
         limit: Duration,
     ) -> Result<Overlay, String> {
+        let report = self.ask(node, session, Vec::new(), limit).await?;
+        serde_json::from_slice(&report.overlay)
+            .map_err(|e| format!("its report cannot be read: {e}"))
+    }
+
+    /// Makes a landmark measure its round trips to some nodes, and returns them by node id.
+    pub(crate) async fn round_trips(
+        &self,
+        probe: &SiteProbe,
+        session: &SessionHandle,
+    ) -> Result<BTreeMap<String, Duration>, String> {
+        let limit = ProbePace::for_nodes(probe.nodes.len()).node_timeout;
+        let report = self.ask(&probe.landmark, session, probe.nodes.clone(), limit).await?;
+        let round_trips = report.round_trips.into_iter();
+        Ok(round_trips.map(|trip| (trip.node, Duration::from_micros(trip.micros))).collect())
+    }
+
+    async fn ask(
+        &self,
+        node: &str,
+        session: &SessionHandle,
+        nodes: Vec<String>,
+        limit: Duration,
+    ) -> Result<PathReport, String> {
         let (id, (report, received)) = (id::new(), oneshot::channel());
         self.expected().insert(id.clone(), Expected { node: node.to_owned(), report });
-        let sent = session.send(Kind::ProbePaths(ProbePaths { id: id.clone() }));
+        let sent = session.send(Kind::ProbePaths(ProbePaths { id: id.clone(), nodes }));
         let received = match sent {
             true => timeout(limit, received).await.ok().and_then(Result::ok),
             false => None,
         };
         self.expected().remove(&id);
-        received.unwrap_or_else(|| Err(NO_ANSWER.to_owned()))
+        let report = received.ok_or(NO_ANSWER)?;
+        if report.error.is_empty() { Ok(report) } else { Err(report.error) }
     }
 
     /// Receives a node's report.
@@ -82,12 +108,7 @@ impl PathReports {
         let expected = expected.ok_or_else(|| {
             Status::not_found(format!("no report {} of this node is expected", report.id))
         })?;
-        let result = match report.error.as_str() {
-            "" => serde_json::from_slice(&report.overlay)
-                .map_err(|e| format!("its report cannot be read: {e}")),
-            error => Err(error.to_owned()),
-        };
-        let _ = expected.report.send(result); // the user may have disconnected
+        let _ = expected.report.send(report); // the user may have disconnected
         Ok(())
     }
 }

@@ -43,7 +43,10 @@ async fn a_node_with_a_session_is_asked_in_it() {
         }
     };
     let overlay = br#"{"Node":"alpha","PublicKey":"key","MTU":1420,"Peers":[]}"#.to_vec();
-    client.report_paths(PathReport { id: asked.id, overlay, error: String::new() }).await.unwrap();
+    client
+        .report_paths(PathReport { id: asked.id, overlay, ..PathReport::default() })
+        .await
+        .unwrap();
     let paths = probing.await.unwrap().unwrap();
     assert_eq!((paths[&id].node.as_str(), paths[&id].mtu), ("alpha", 1_420));
     let absent = &absent.identity().node_id;

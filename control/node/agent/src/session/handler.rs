@@ -65,12 +65,11 @@ pub trait SessionHandler: Send + Sync + 'static {
         subscription: LogSubscription,
     ) -> impl Future<Output = ()> + Send + 'static;
 
-    /// Probes the paths to the other nodes, and sends the report that the manager requested by this
-    /// id.
+    /// Probes the paths to the other nodes, and sends the report that the manager has requested.
     fn report_paths(
         self: &Arc<Self>,
         _channel: Channel,
-        _id: String,
+        _probe: shoal_rpc::ProbePaths,
     ) -> impl Future<Output = ()> + Send + 'static {
         std::future::ready(())
     }

@@ -31,7 +31,8 @@ impl RoundTrips {
             return None;
         }
         let millis = self.clock().wrapping_sub(ack.sent_ms);
-        self.last_ms.store(millis, Ordering::Relaxed);
+        // To the leader, 0 means that nothing has been measured yet.
+        self.last_ms.store(millis.max(1), Ordering::Relaxed);
         Some(Duration::from_millis(millis.into()))
     }
 

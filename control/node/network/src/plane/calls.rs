@@ -1,4 +1,4 @@
-//! Collects the lookups and connections of the tasks whose updates are verified.
+//! Collects the lookups and connections of tasks, for verified updates and for their placement.
 mod stalls;
 
 use super::Plane;
@@ -16,7 +16,7 @@ use stalls::Stalls;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 use tokio::task::block_in_place;
@@ -81,6 +81,15 @@ impl CallObserver {
         Ok(reading.into_report())
     }
 
+    /// The connections that these tasks have open, however old they are.
+    pub fn open_connections(&self, tasks: &BTreeSet<String>) -> CallReport {
+        let mut reading = Reading::default();
+        for Container { task, netns } in self.containers(tasks).values() {
+            block_in_place(|| self.add_open(task, netns, &mut reading));
+        }
+        reading.into_report()
+    }
+
     fn read_connections(&mut self, tasks: &BTreeSet<String>) -> Result<Reading> {
         self.update_names();
         let containers = self.containers(tasks);
@@ -99,13 +108,17 @@ impl CallObserver {
         for cookie in cookies.difference(&self.observed) {
             let Container { task, netns } = &containers[cookie];
             reading.0.entry(task.clone()).or_default();
-            for open in Sockets::read(netns).iter().flat_map(Sockets::outgoing) {
-                let counts = CallCounts { succeeded: 1, ..CallCounts::default() };
-                reading.add(task, target(&self.names, open.peer), counts);
-            }
+            self.add_open(task, netns, &mut reading);
         }
         self.observed = cookies;
         Ok(reading)
+    }
+
+    fn add_open(&self, task: &str, netns: &Path, reading: &mut Reading) {
+        for open in Sockets::read(netns).iter().flat_map(Sockets::outgoing) {
+            let counts = CallCounts { succeeded: 1, ..CallCounts::default() };
+            reading.add(task, target(&self.names, open.peer), counts);
+        }
     }
 
     fn add_stalls(&mut self, containers: &BTreeMap<u64, Container>, reading: &mut Reading) {

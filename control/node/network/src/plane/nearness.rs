@@ -1,4 +1,5 @@
-//! Follows round trips and loads, while a service prefers its nearest tasks.
+//! Follows round trips and loads, while a service prefers its nearest tasks. Also measures the round
+//! trips from which the leader finds the cluster's sites.
 use super::{NET_CHECK_INTERVAL, Plane, inspection::now};
 use crate::{
     input::Input,
@@ -8,7 +9,7 @@ use crate::{
         spill_reason, steadied,
     },
 };
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use rand::seq::SliceRandom;
 use shoal_common::{boxed, tick};
 use shoal_lb::id;
@@ -29,6 +30,34 @@ impl Plane {
     #[boxed]
     pub async fn follow_nearness(self: Arc<Self>) {
         tokio::join!(self.keep_nearness_current(), self.probe_avoided_nodes());
+    }
+
+    /// Measures the round trips to the nodes with these ids. Those that do not respond are left out.
+    ///
+    /// # Errors
+    /// If none of them is a peer yet, or if this node is too busy to measure.
+    #[boxed]
+    pub async fn measure_round_trips(
+        &self,
+        nodes: &[String],
+    ) -> Result<BTreeMap<String, Duration>> {
+        let mut by_key = BTreeMap::new();
+        if let Some(input) = &self.core.read().applied {
+            let peers = nodes.iter().filter_map(|node| input.table.peers.get(node));
+            by_key.extend(peers.map(|peer| (peer.public_key.clone(), peer.node_id.clone())));
+        }
+        ensure!(!by_key.is_empty(), "the nodes are not in this node's table yet");
+        let start = Instant::now();
+        let keys = by_key.keys().cloned().collect();
+        let status = self.net.connect().await?.probe_paths_to(keys).await?;
+        ensure!(!status.overloaded, "this node is overloaded");
+        let round_trips = status.peers.iter().filter_map(|peer| {
+            let node = by_key.get(&peer.public_key)?;
+            let is_new = !peer.pending && peer.measured? <= start.elapsed().as_secs_f64();
+            let round_trip = Duration::try_from_secs_f64(peer.min_round_trip?).ok()?;
+            is_new.then(|| (node.clone(), round_trip))
+        });
+        Ok(round_trips.collect())
     }
 
     async fn keep_nearness_current(&self) {
