@@ -163,6 +163,10 @@ impl<'a> Facts<'a> {
         let members = group.services.iter().map(|name| self.services[name]);
         let asked = members.clone().filter_map(|it| it.labels.get(PLACEMENT_HOME)).min();
         let earlier = BTreeSet::from_iter(members.filter_map(|it| it.deployed_label(FIRST_NODE)));
+        // Data at two sites would keep a stack's services apart for good.
+        let running = survey.services.values().flat_map(|service| &service.running);
+        let used = placed.keys().chain(running).filter_map(|id| survey.nodes.get(id)?.site);
+        let used_sites = BTreeSet::from_iter(used);
         let rank = |id: &&NodeId| {
             let node = &survey.nodes[*id];
             // Compose creates a host path on the host that it is connected to.
@@ -174,7 +178,8 @@ impl<'a> Facts<'a> {
             let missing = group.sites.iter().filter(lacks).count();
             let tasks = node.tasks + placed.get(*id).unwrap_or(&0);
             let is_asked = asked.map_or(earlier.contains(&id.0), |host| *host == node.hostname);
-            (!node.is_available, missing, !is_beside_project, !is_asked, tasks)
+            let is_near = node.site.is_some_and(|site| used_sites.contains(&site));
+            (!node.is_available, missing, !is_beside_project, !is_asked, !is_near, tasks)
         };
         match candidates.iter().min_by_key(rank) {
             None if !group.sites.is_empty() => Err(PlanError::NoCommonNode {

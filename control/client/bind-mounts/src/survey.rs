@@ -5,7 +5,7 @@ use crate::{PathMap, objection::listed, past::software};
 use serde::{Deserialize, Serialize};
 use shoal_files::{PathKind, PathReport};
 use shoal_model::{
-    Timestamp,
+    SiteId, Timestamp,
     data::{AnonymousOwner, Conversion, Danger, DataId},
     docker,
     engines::EngineReport,
@@ -181,6 +181,8 @@ pub struct NodeSurvey {
     pub is_silent: bool,
     /// The number of its tasks.
     pub tasks: usize,
+    /// Its site, if the cluster has several.
+    pub site: Option<SiteId>,
     /// Lacks the paths for which it has not responded. Empty for a deployer's token.
     pub paths: BTreeMap<String, PathReport>,
     /// `None` if it was not asked, has not responded, or has Shoal 0.5.

@@ -267,6 +267,22 @@ fn a_volume_stays_in_use_when_a_parent_is_mounted_or_a_node_deploys() {
 }
 
 #[test]
+fn a_stack_s_new_volumes_are_spread_over_the_nodes_of_one_site() {
+    for (sites, expected) in [([None; 3], "n2"), ([Some(1), Some(2), Some(1)], "n3")] {
+        let mut case = Case::outside();
+        for (node, site) in case.survey.nodes.values_mut().zip(sites) {
+            node.site = site.map(shoal_model::SiteId);
+        }
+        case.service("app", &["./uploads:/u"]);
+        case.service("db", &["./data:/d"]);
+        let plan = case.plan().unwrap();
+        let mut nodes = ["app", "db"].map(|name| plan.services[name].labels[FIRST_NODE].as_str());
+        nodes.sort_unstable();
+        assert_eq!(nodes, ["n1", expected]);
+    }
+}
+
+#[test]
 fn services_that_are_linked_by_a_third_get_one_node() {
     let mut case = Case::on_n2();
     case.service("db", &["shop_socket:/s"]);

@@ -216,6 +216,7 @@ fn of_state(
                 && node.availability == Availability::Active,
             is_outdated: node.description.as_ref().is_some_and(|said| said.level.is_too_old()),
             tasks: state.tasks_of_node(&node.id).filter(|task| task.is_wanted()).count(),
+            site: node.site.as_ref().map(|site| site.id).filter(|_| state.sites().are_several()),
             ..NodeSurvey::default()
         };
         survey.nodes.insert(id, found);
