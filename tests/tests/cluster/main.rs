@@ -71,6 +71,7 @@ mod one_host;
 mod over_ssh;
 mod overlay;
 mod patroni;
+mod placement;
 mod plugins;
 mod policies;
 mod prunes;

@@ -26,7 +26,7 @@ pub(crate) fn node(node: &Node, roots: &Roots, leader: Option<&str>) -> Value {
         // Always present, as in Docker.
         tls_info: Some(node.tls.as_ref().map(|tls| roots.tls_info(tls)).unwrap_or_default()),
     });
-    value(&docker::Node {
+    let mut shown = value(&docker::Node {
         id: Some(node.id.clone()),
         version: version(&node.meta),
         created_at: Some(rfc3339(node.meta.created)),
@@ -40,7 +40,12 @@ pub(crate) fn node(node: &Node, roots: &Roots, leader: Option<&str>) -> Value {
             addr: Some(node.status.addr.clone()),
         }),
         manager_status: manager_status(node, leader),
-    })
+    });
+    // Not part of Docker's API.
+    if let Some(site) = &node.site {
+        shown["Site"] = site.id.0.into();
+    }
+    shown
 }
 
 fn plugin(plugin: &Plugin) -> docker::EngineDescriptionPlugins {

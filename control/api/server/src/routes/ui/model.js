@@ -13,6 +13,7 @@ export const ON_PURPOSE = ['denied', 'banned', 'client_refused', 'other_network'
 
 export const pairKey = (from, to) => JSON.stringify([from, to]);
 export const hostname = (node) => node.Description?.Hostname ?? node.ID;
+export const hasSites = (nodes = []) => unique(nodes.map((node) => node.Site).filter(Boolean)).length > 1;
 export const isTroubled = ({ tone }) => tone === 'bad' || tone === 'warning';
 const rank = ({ tone, isCause }) => (isCause ? -1 : TONES.indexOf(tone));
 export const worstFirst = (a, b) => rank(a) - rank(b) || byName(a.name, b.name);

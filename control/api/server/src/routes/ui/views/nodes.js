@@ -1,6 +1,6 @@
 // The nodes with what their hosts use, and the tunnel's paths between them. With a name, one node.
 import { age, latency, number, percent, size } from '../format.js';
-import { hostname, worstFirst } from '../model.js';
+import { hasSites, hostname, worstFirst } from '../model.js';
 import { badge, card, command, detail, findings, gauge, link, note, table } from '../parts.js';
 import { plot } from '../plot.js';
 import { services } from './services.js';
@@ -46,6 +46,7 @@ function nodeTable(page, concerns) {
   return table('nodes', rows.filter(({ name }) => concerns(name)).sort(worstFirst), [
     ['Node', (row) => [link('node', row.name), detail(`${role(row)} · ${row.Status.Addr ?? ''}`)], (row) => row.name],
     ['State', (row) => [badge(row), detail(row.Status.Message)]],
+    ...hasSites(page.data.nodes) ? [['Site', (row) => row.Site ?? 'unknown', (row) => String(row.Site)]] : [],
     ['Tasks', ({ reserved }) => reserved.Tasks, ({ reserved }) => reserved.Tasks],
     ['Load', ({ host }) => host.LoadAverage?.toFixed(2), ({ host }) => host.LoadAverage],
     ['CPU', (row) => row.host.cpu !== undefined && gauge(row.host.cpu, `${percent(row.host.cpu)} of ${cpus(row)}`), ({ host }) => host.cpu],

@@ -3,7 +3,7 @@ import { html } from '../dom.js';
 import { concealed, fromNow, latency, number, percent, size } from '../format.js';
 import { byName, unique } from '../lists.js';
 import { map } from '../map.js';
-import { hostname } from '../model.js';
+import { hasSites, hostname } from '../model.js';
 import { badge, card, command, detail, findings, joined, link, note, prose, table, toned } from '../parts.js';
 import { causes } from './overview.js';
 import { ports } from './services.js';
@@ -20,9 +20,10 @@ export function service(page) {
   if (!one) return note(`There is no service ${page.name}.`);
   const isIt = (name) => name === one.name;
   const nodes = new Map((page.data.nodes ?? []).map((node) => [node.ID, hostname(node)]));
+  const sites = new Map(hasSites(page.data.nodes) ? page.data.nodes.map((node) => [node.ID, node.Site]) : []);
   const tasks = (page.data.tasks ?? []).filter((task) => task.ServiceID === one.raw.ID).map((task) => {
     const node = nodes.get(task.NodeID) ?? '';
-    return { ...task, node, name: `${one.name}.${task.Slot ?? (node || 0)}` };
+    return { ...task, node, site: sites.get(task.NodeID), name: `${one.name}.${task.Slot ?? (node || 0)}` };
   });
   return [
     html('div', { class: 'title' }, html('h1', {}, one.name), badge(one), command(`shoal service explain ${one.name}`)),
@@ -57,7 +58,7 @@ function taskTable(page, tasks) {
     ['Task', (task) => task.name],
     ['State', state],
     ['Since', ({ Status }) => fromNow(Math.min(page.now, Date.parse(Status.Timestamp)), page.now)],
-    ['Node', ({ node }) => node && link('node', node)],
+    ['Node', ({ node, site }) => node && [link('node', node), site && detail(`site ${site}`)]],
     // Until a task runs, the message says what it waits for.
     ['Reason', (task) => prose(task.Status.Err || (isWanted(task) && task.Status.State !== 'running' && task.Status.Message) || '')],
     ['CPU', share('CpuNanos')],

@@ -78,6 +78,16 @@ impl Deployed {
         self.nodes.iter().map(|node| (at(node, "/ID"), at(node, "/Description/Hostname"))).collect()
     }
 
+    /// The sites by the nodes' ids. Empty unless the cluster has several.
+    fn sites(&self) -> BTreeMap<&str, String> {
+        let sites = self
+            .nodes
+            .iter()
+            .filter_map(|node| Some((at(node, "/ID"), node["Site"].as_u64()?.to_string())));
+        let sites = BTreeMap::from_iter(sites);
+        if BTreeSet::from_iter(sites.values()).len() > 1 { sites } else { BTreeMap::new() }
+    }
+
     fn tasks_by_service(&self) -> BTreeMap<&str, Vec<&Value>> {
         let mut tasks: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
         for task in &self.tasks {
@@ -109,7 +119,12 @@ impl Deployed {
     pub(super) fn table(&self, board: &Board) -> String {
         let hosts = self.hosts();
         let mut tasks = self.tasks_by_service();
-        let mut table = Table::new(&["SERVICE", "STATE", "NODE", "ADDRESS"]);
+        let sites = self.sites();
+        let mut table = if sites.is_empty() {
+            Table::new(&["SERVICE", "STATE", "NODE", "ADDRESS"])
+        } else {
+            Table::new(&["SERVICE", "STATE", "NODE", "SITE", "ADDRESS"])
+        };
         for service in &self.services {
             let name = at(service, "/Spec/Name");
             let tasks = current(tasks.remove(at(service, "/ID")).unwrap_or_default());
@@ -119,12 +134,13 @@ impl Deployed {
                 Some(result) => result.to_owned(),
                 None => format!("{} running", running.count()),
             };
-            table.row(vec![
-                name.to_owned(),
-                state,
-                cell(nodes),
-                addresses(service, self.served_hosts(service), &tasks),
-            ]);
+            let mut row = vec![name.to_owned(), state, cell(nodes)];
+            if !sites.is_empty() {
+                let own = tasks.iter().filter_map(|task| sites.get(at(task, "/NodeID")));
+                row.push(cell(own.map(String::as_str)));
+            }
+            row.push(addresses(service, self.served_hosts(service), &tasks));
+            table.row(row);
         }
         table.render()
     }
