@@ -156,7 +156,7 @@ enum Bench {
     Placement,
     /// Place tasks once and print the results; runs as a separate process to measure its memory
     #[command(hide = true)]
-    Place { nodes: usize, services: usize, tasks: usize },
+    Place { nodes: usize, services: usize, tasks: usize, sites: Option<u8> },
     /// Accept connections and close them; runs in the container
     #[command(hide = true)]
     Accept { port: u16 },
@@ -286,7 +286,9 @@ fn run(options: Options) -> anyhow::Result<()> {
         },
         Bench::Tokens => tokens::run(options.quick)?,
         Bench::Placement => placement::rows(options.quick)?,
-        Bench::Place { nodes, services, tasks } => return placement::place(nodes, services, tasks),
+        Bench::Place { nodes, services, tasks, sites } => {
+            return placement::place(nodes, services, tasks, sites);
+        }
         Bench::Accept { port } => return traffic::accept(port),
         Bench::Connect { seconds, to } => return traffic::connect(seconds, &to),
         Bench::Answer { port, bytes } => return traffic::answer(port, bytes),

@@ -5,6 +5,8 @@
 //! Everything runs in one thread. Each measurement is a separate process, so that its memory can be
 //! measured. Times are CPU times, so that other load on the machine does not count.
 
+mod sites;
+
 use crate::report::{Aim, Row, median};
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
@@ -39,6 +41,9 @@ const MEMORY_AIM_GIB: f64 = 2.0;
 /// colder, but the scheduler must not look at a hundred times the nodes.
 const FLAT_AIM: f64 = 1.5;
 
+/// Keeping callers near their callees may cost a tenth of the rate.
+const SITES_AIM: f64 = 0.9;
+
 /// Results of one process.
 #[derive(Serialize, Deserialize)]
 struct Outcome {
@@ -54,14 +59,18 @@ pub(crate) fn rows(quick: bool) -> anyhow::Result<Vec<Row>> {
     let (runs, part) = if quick { (1, 10) } else { (5, 1) };
     let (many, some) = (MANY / part, SOME / part);
     let mut one = Vec::new();
+    let mut one_site = Vec::new();
+    let mut three_sites = Vec::new();
     let (mut few, mut services) = (Vec::new(), Vec::new());
     let (mut small, mut large) = (Vec::new(), Vec::new());
     for _ in 0..runs {
-        one.push(measure(LARGE, 1, many)?);
-        few.push(measure(SMALL, 1, many)?);
-        small.push(measure(SMALL, 1, some)?);
-        large.push(measure(LARGE, 1, some)?);
-        services.push(measure(LARGE, some / 10, some)?);
+        one.push(measure(LARGE, 1, many, None)?);
+        few.push(measure(SMALL, 1, many, None)?);
+        small.push(measure(SMALL, 1, some, None)?);
+        large.push(measure(LARGE, 1, some, None)?);
+        services.push(measure(LARGE, some / 10, some, None)?);
+        one_site.push(measure(LARGE, some / 10, some, Some(1))?);
+        three_sites.push(measure(LARGE, some / 10, some, Some(3))?);
     }
     let of = |outcomes: &[Outcome], what: &dyn Fn(&Outcome) -> f64| {
         median(outcomes.iter().map(what).collect())
@@ -102,6 +111,12 @@ pub(crate) fn rows(quick: bool) -> anyhow::Result<Vec<Row>> {
             aim: Aim::AtMost(FLAT_AIM),
         },
         Row {
+            what: format!("rate for {} services in pairs that call, three sites to one", some / 10),
+            unit: "times",
+            ours: per_second(some, &three_sites)?.ratio_to(&per_second(some, &one_site)?),
+            aim: Aim::AtLeast(SITES_AIM),
+        },
+        Row {
             what: format!("a call when nothing waits, {many} tasks, {LARGE} nodes"),
             unit: "µs",
             ours: of(&one, &|o| o.idle_us)?,
@@ -113,11 +128,17 @@ pub(crate) fn rows(quick: bool) -> anyhow::Result<Vec<Row>> {
 /// Without work, the cost must not grow with the cluster.
 const IDLE_AIM_US: f64 = 100.0;
 
-fn measure(nodes: usize, services: usize, tasks: usize) -> anyhow::Result<Outcome> {
+fn measure(
+    nodes: usize,
+    services: usize,
+    tasks: usize,
+    sites: Option<u8>,
+) -> anyhow::Result<Outcome> {
     let sizes = [nodes, services, tasks].map(|n| n.to_string());
     let output = Command::new(env::current_exe()?)
         .arg("place")
         .args(&sizes)
+        .args(sites.map(|sites| sites.to_string()))
         .stderr(Stdio::inherit())
         .output()
         .context("cannot start the measuring process")?;
@@ -125,9 +146,15 @@ fn measure(nodes: usize, services: usize, tasks: usize) -> anyhow::Result<Outcom
     serde_json::from_slice(&output.stdout).context("the measuring process printed no result")
 }
 
-/// Places `tasks`, divided among `services`, on `nodes`, and prints the results.
-pub(crate) fn place(nodes: usize, services: usize, tasks: usize) -> anyhow::Result<()> {
-    let mut cluster = Cluster::of(nodes, services, tasks)?;
+/// Places `tasks`, divided among `services`, on `nodes`, and prints the results. With a number of
+/// `sites`, every second service calls the one before it.
+pub(crate) fn place(
+    nodes: usize,
+    services: usize,
+    tasks: usize,
+    sites: Option<u8>,
+) -> anyhow::Result<()> {
+    let mut cluster = Cluster::of(nodes, services, tasks, sites)?;
     let mut scheduler = Scheduler::default();
     let (clock, start, mut scheduling) = (Instant::now(), ran()?, 0.0);
     loop {
@@ -143,7 +170,10 @@ pub(crate) fn place(nodes: usize, services: usize, tasks: usize) -> anyhow::Resu
     let idle = Instant::now();
     ensure!(scheduler.schedule(&cluster.state, NOW).is_empty(), "it is never done");
     let idle_us = idle.elapsed().as_secs_f64() * 1e6;
-    cluster.check(tasks)?;
+    match sites {
+        Some(_) => sites::check(&cluster.state)?,
+        None => cluster.check(tasks)?,
+    }
     eprintln!(
         "{tasks} tasks, {services} services, {nodes} nodes: {seconds:.2} s, of these {scheduling:.2} s \
          in the scheduler itself; {wall:.2} s by the clock"
@@ -155,6 +185,8 @@ pub(crate) fn place(nodes: usize, services: usize, tasks: usize) -> anyhow::Resu
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000_000_000);
 const ZONES: usize = 8;
+/// Nodes in a row that are in the same zone.
+const ZONE_RUN: usize = 7;
 /// One in so many nodes does not match the services' constraint.
 const OTHER_DISK: usize = 10;
 
@@ -163,13 +195,24 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn of(nodes: usize, services: usize, tasks: usize) -> anyhow::Result<Cluster> {
+    fn of(
+        nodes: usize,
+        services: usize,
+        tasks: usize,
+        sites: Option<u8>,
+    ) -> anyhow::Result<Cluster> {
         let mut cluster = Cluster { state: State::default() };
-        let nodes = (0..nodes).map(|n| Change::Put(Object::Node(Box::new(node(n)))));
+        let nodes = (0..nodes).map(|number| {
+            let site = sites.and_then(|sites| sites::of_node(number, sites));
+            Change::Put(Object::Node(Box::new(Node { site, ..node(number) })))
+        });
         cluster.propose(nodes.collect())?;
         let each = tasks / services;
         for number in 0..services {
-            let service = service(number);
+            let mut service = service(number);
+            if sites.is_some() {
+                sites::pair(&mut service, number);
+            }
             cluster.propose(vec![Change::Put(Object::Service(Arc::new(service.clone())))])?;
             let spec = Arc::new(service.spec.task_template.clone().unwrap_or_default());
             for from in (0..each).step_by(PROPOSAL) {
@@ -228,6 +271,14 @@ fn id(kind: char, number: usize) -> String {
     format!("{kind}{scattered:016x}{number:08}")
 }
 
+fn zone_of(node: usize) -> usize {
+    node / ZONE_RUN % ZONES
+}
+
+fn service_name(number: usize) -> String {
+    format!("service-{number}")
+}
+
 fn node(number: usize) -> Node {
     let disk = if number.is_multiple_of(OTHER_DISK) { "hdd" } else { "ssd" };
     let label = |key: &str, value: String| (key.to_owned(), value);
@@ -237,7 +288,7 @@ fn node(number: usize) -> Node {
         name: String::new(),
         labels: BTreeMap::from([
             label("disk", disk.to_owned()),
-            label("zone", format!("zone-{}", number / 7 % ZONES)),
+            label("zone", format!("zone-{}", zone_of(number))),
         ]),
         role: Role::Worker,
         availability: Availability::Active,
@@ -297,7 +348,7 @@ fn service(number: usize) -> Service {
         ..Default::default()
     };
     let spec = docker::ServiceSpec {
-        name: Some(format!("service-{number}")),
+        name: Some(service_name(number)),
         task_template: Some(template),
         ..Default::default()
     };
