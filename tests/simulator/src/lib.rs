@@ -14,6 +14,7 @@ mod config;
 mod event;
 mod failover;
 mod faults;
+mod geography;
 mod identity;
 mod invariants;
 mod log;
@@ -34,6 +35,7 @@ mod workload;
 mod world;
 
 pub use campaign::{Campaign, simulate_many};
+pub use geography::Geography;
 pub use invariants::Violation;
 pub use script::Script;
 pub use stats::Stats;

@@ -3,6 +3,7 @@ use crate::{
     EARLIER,
     clocks::{DAY, WrongClocks},
     config::{Certificates, Config, RuntimeConfig},
+    geography::{Geography, Lines},
     manager::Operation,
     rng::Rng,
     time::{SEC, ns},
@@ -106,6 +107,16 @@ impl Script {
     pub fn load(&mut self, name: &str) -> &mut Load {
         let requests = self.world.requests.as_mut().expect("a script has traffic");
         requests.loads.entry(name.to_owned()).or_default()
+    }
+
+    /// Sets the round trips that the leader and the landmarks measure from now on.
+    pub fn set_geography(&mut self, geography: Geography) {
+        self.world.geography = Some(Lines::new(geography, self.seed));
+    }
+
+    /// The id of a host's node.
+    pub fn node_id(&self, host: usize) -> &str {
+        &self.world.agents[host].node_id
     }
 
     /// What has become of the requests to a service so far.

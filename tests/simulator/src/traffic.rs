@@ -39,6 +39,8 @@ const SLOW_ANSWERS: u32 = 8;
 pub struct Load {
     /// Connections that each task opens in a second. They fail as often as its responses.
     pub calls: u64,
+    /// The names of the services that each task keeps a connection to.
+    pub callees: Vec<String>,
     /// Requests a second, from all hosts together.
     pub rate: u64,
     /// How the tasks of each image answer. Those of others have [`Answers::default`].
@@ -91,6 +93,7 @@ pub(crate) struct TrafficReport {
     /// Millicores of the host's own tasks, by their ids.
     pub(crate) cpu: BTreeMap<String, u64>,
     pub(crate) calls: CallReport,
+    pub(crate) sampled_calls: CallReport,
 }
 
 /// All traffic of a simulation.
@@ -141,6 +144,17 @@ impl Requests {
         let failed = (0..load.calls).filter(|_| self.rng.chance(errors)).count() as u64;
         let counts = CallCounts { succeeded: load.calls - failed, failed, denied: 0 };
         Some(vec![OutgoingCalls { target: CallTarget::Internet { port: 443 }, counts }])
+    }
+
+    /// One task's open connections to other services.
+    fn open_connections(&self, state: &State, task: &str) -> Option<Vec<OutgoingCalls>> {
+        let service = state.services.get(&state.tasks.get(task)?.service_id)?;
+        let load = self.loads.get(service.name()).filter(|load| !load.callees.is_empty())?;
+        let open = load.callees.iter().map(|name| OutgoingCalls {
+            target: CallTarget::Service { name: name.clone(), port: 5432 },
+            counts: CallCounts { succeeded: 1, ..CallCounts::default() },
+        });
+        Some(open.collect())
     }
 
     /// One host's requests to a service during the interval that ends at `now`.
@@ -246,6 +260,9 @@ impl World {
                 report.cpu.insert(task.to_string(), used / (INTERVAL / SEC) / MS);
                 if let Some(calls) = requests.connect(state, task) {
                     report.calls.insert(task.to_string(), calls);
+                }
+                if let Some(calls) = requests.open_connections(state, task) {
+                    report.sampled_calls.insert(task.to_string(), calls);
                 }
             }
         }

@@ -46,6 +46,8 @@ pub(crate) struct World {
     pub(crate) wrong_clocks: Option<WrongClocks>,
     /// Traffic, if a script leads the simulation.
     pub(crate) requests: Option<Requests>,
+    /// Only a script may have one.
+    pub(crate) geography: Option<crate::geography::Lines>,
     pub(crate) volumes: Volumes,
     pub(crate) checks: Checks,
     pub(crate) stats: Stats,
@@ -114,6 +116,7 @@ impl World {
             identities: Identities::of(&config, &skews),
             wrong_clocks: None,
             requests: None,
+            geography: None,
             volumes: Volumes::default(),
             serial: 0,
             calm: None,

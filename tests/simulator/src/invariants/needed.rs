@@ -1,6 +1,6 @@
 //! A node gets only what it needs: its own tasks, and networks, services, names and peers of its
 //! networks. Only nodes with a task on the routing mesh get all peers, because every node may send
-//! to them.
+//! to them. A landmark is also a peer of all, because it measures them.
 use super::Verdict;
 use shoal_model::{NodeAssignment, State, Task};
 use std::{collections::BTreeSet, net::Ipv4Addr};
@@ -46,7 +46,9 @@ pub(super) fn check_assignment(state: &State, node: &str, assignment: &NodeAssig
     for peer in &table.peers {
         let shared =
             |task: &Task| task.networks.iter().any(|at| joined.contains(at.network_id.as_str()));
-        if !on_mesh && !state.tasks_of_node(&peer.node_id).any(shared) {
+        let is_measured =
+            state.sites().landmarks().any(|(id, _)| id == node || *id == peer.node_id);
+        if !on_mesh && !is_measured && !state.tasks_of_node(&peer.node_id).any(shared) {
             let other = &peer.node_id;
             return Err(format!("{node} gets {other}, and shares no network with it"));
         }

@@ -1,12 +1,13 @@
 //! Tasks are moved only on request and while the service is stable: one of a service and ten in all
-//! at a time, to a suitable node with two fewer tasks. The old task runs until the new one does. At
+//! at a time, to a suitable node with two fewer tasks or at a callee's site.
+//! The old task runs until the new one does. At
 //! rest nothing is left to move. This is independent of the orchestrator's code.
 use super::{Invariant, Rest, Step, Verdict, capacity, may_be_current, may_be_lost};
 use crate::log::Author;
 use shoal_decisions::REBALANCE_LABEL;
-use shoal_model::{Availability, MadeBy, Mode, Node, Service, State, Task, TaskState};
+use shoal_model::{Availability, MadeBy, Mode, Node, Service, SiteId, State, Task, TaskState};
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     time::Duration,
 };
 
@@ -97,6 +98,8 @@ struct Spread<'a> {
     on_node: BTreeMap<&'a str, usize>,
     /// Only if the service prefers a spread over zones.
     in_zone: Option<BTreeMap<&'a str, usize>>,
+    /// Where the service's callees run.
+    callee_sites: BTreeSet<SiteId>,
     state: &'a State,
 }
 
@@ -129,6 +132,7 @@ impl<'a> Spread<'a> {
             tasks: by_slot,
             on_node: BTreeMap::new(),
             in_zone: prefers.then(BTreeMap::new),
+            callee_sites: callee_sites(state, service),
             state,
         };
         for task in spread.tasks.values() {
@@ -151,8 +155,27 @@ impl<'a> Spread<'a> {
                 return count(in_zone, here) >= count(in_zone, there) + 2;
             }
         }
+        let is_near = |node: &str| {
+            self.state
+                .sites()
+                .of_node(&node.into())
+                .is_some_and(|site| self.callee_sites.contains(&site))
+        };
+        if is_near(from) != is_near(&to.id) {
+            return is_near(&to.id);
+        }
         count(&self.on_node, from) >= count(&self.on_node, &to.id) + 2
     }
+}
+
+fn callee_sites(state: &State, service: &Service) -> BTreeSet<SiteId> {
+    if !state.sites().are_several() {
+        return BTreeSet::new();
+    }
+    let callees = service.observed_callees.iter().filter_map(|name| state.service_named(name));
+    let tasks = callees.flat_map(|callee| state.tasks_of_service(&callee.id));
+    let nodes = tasks.filter(|task| task.is_wanted()).filter_map(Task::occupied_node);
+    nodes.filter_map(|node| state.sites().of_node(&node.into())).collect()
 }
 
 fn count(all: &BTreeMap<&str, usize>, of: &str) -> usize {

@@ -6,6 +6,7 @@ mod control;
 mod dispatcher;
 mod reconciler;
 mod scaler;
+mod sites;
 mod traffic;
 mod watchdog;
 
@@ -42,6 +43,7 @@ pub(crate) struct Leadership {
     flight: Option<(u64, Vec<Waiter>)>,
     reconciler: Reconciler,
     scaler: scaler::ScalerTask,
+    sites: Option<sites::SiteTask>,
     judge: Judge,
     /// Connection of each node's session.
     pub(crate) sessions: BTreeMap<String, u64>,
@@ -211,6 +213,7 @@ impl World {
             flight: None,
             reconciler: Reconciler::with_batch_size(self.config.reading),
             scaler: scaler::ScalerTask::default(),
+            sites: None,
             judge: Judge::default(),
             sessions: BTreeMap::new(),
             assignments_scheduled: false,

@@ -11,6 +11,9 @@ impl World {
         let Some(leadership) = &mut self.leaderships[m] else { return };
         leadership.judge.handle_traffic(&self.peers[m].state, &report.traffic, now);
         leadership.judge.handle_calls(&self.peers[m].state, &report.calls, now);
+        if let Some(sites) = &mut leadership.sites {
+            sites.calls.handle_report(&self.peers[m].state, &report.sampled_calls, now);
+        }
     }
 
     /// The cores decide, as long as the term lasts. Only a simulation with traffic has this event.
@@ -19,6 +22,7 @@ impl World {
             return;
         }
         self.scale(m);
+        self.survey_sites(m);
         self.after(250 * MS, Event::FollowTraffic { m, leadership });
         self.judge_updates(m);
     }

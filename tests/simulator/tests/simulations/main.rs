@@ -6,4 +6,5 @@ mod replay;
 mod scaling;
 mod seeded_bugs;
 mod seeds;
+mod sites;
 mod verdicts;
