@@ -36,7 +36,9 @@ impl SiteSurvey {
 
     /// Takes the round trip of a node's heartbeat.
     pub fn handle_heartbeat(&mut self, node: &str, round_trip: Duration) {
-        if node != self.leader {
+        if node == self.leader {
+            self.heartbeats.handle_own_round_trip(round_trip);
+        } else {
             self.heartbeats.handle_round_trip(node, round_trip);
         }
     }

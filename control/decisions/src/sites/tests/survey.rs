@@ -9,7 +9,8 @@ struct Cluster {
     survey: SiteSurvey,
     /// Milliseconds by node id. The first node leads.
     positions: BTreeMap<String, u64>,
-    /// Added to each heartbeat, and to each measurement.
+    /// Added to all heartbeats, to those of the other nodes, and to each measurement.
+    leader_delay: u64,
     heartbeat_delay: u64,
     probe_delay: u64,
     /// The most nodes that one landmark has measured in a round, and the sum of all.
@@ -23,6 +24,7 @@ impl Cluster {
             world: World::new(),
             survey: SiteSurvey::new(id(0)),
             positions: BTreeMap::new(),
+            leader_delay: 0,
             heartbeat_delay: 0,
             probe_delay: 0,
             largest_probe: 0,
@@ -47,7 +49,8 @@ impl Cluster {
             self.world.pass(1_000);
             let now = self.world.now;
             for node in self.world.state.nodes.keys() {
-                let round_trip = self.round_trip(&id(0), node, self.heartbeat_delay);
+                let own_delay = if *node == id(0) { 0 } else { self.heartbeat_delay };
+                let round_trip = self.round_trip(&id(0), node, self.leader_delay + own_delay);
                 self.survey.handle_heartbeat(node, round_trip);
             }
             let changes = self.survey.poll_changes(&self.world.state, now);
@@ -93,7 +96,26 @@ fn on_one_lan_nothing_is_measured_or_stored() {
 }
 
 #[test]
-fn a_busy_leader_measures_its_lan_once_and_finds_no_site() {
+fn a_busy_leader_suspects_only_a_node_that_is_slower_than_its_own() {
+    let mut cluster = Cluster::at(&[0, 1, 1]);
+    cluster.leader_delay = 200;
+    cluster.run(600);
+    assert_eq!(cluster.measurements, 0);
+    cluster.add(40);
+    cluster.run(15);
+    assert_eq!(cluster.sites(), "1112");
+}
+
+#[test]
+fn the_rush_of_a_large_lan_to_a_new_leader_is_not_measured() {
+    let mut cluster = Cluster::at(&[0; 50]);
+    cluster.heartbeat_delay = 200;
+    cluster.run(45);
+    assert_eq!(cluster.measurements, 0);
+}
+
+#[test]
+fn busy_nodes_on_a_lan_are_measured_once_and_get_no_site() {
     let mut cluster = Cluster::at(&[0, 1, 1]);
     cluster.heartbeat_delay = 200;
     cluster.run(600);
@@ -129,7 +151,7 @@ fn a_landmark_becomes_a_peer_of_nodes_that_share_no_network_with_it() {
 #[test]
 fn a_landmark_s_work_in_a_round_does_not_grow_with_the_cluster() {
     let mut cluster = Cluster::at(&Vec::from_iter((0..200).map(|number| number % 2 * 40)));
-    cluster.run(60);
+    cluster.run(120);
     assert_eq!(cluster.sites(), "12".repeat(100));
     assert_eq!(cluster.largest_probe, 16);
 }
