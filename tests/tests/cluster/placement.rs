@@ -4,6 +4,7 @@ use crate::{
     fixture::{sh, sh_until},
     status::advised,
 };
+use serde_json::json;
 use shoal_tests::{Cluster, WEB_IMAGE, web_image};
 use std::{fs, time::Duration};
 
@@ -18,9 +19,16 @@ fn a_caller_starts_at_its_database_s_site_and_returns_there_when_asked() {
     let manager = cluster.node(0);
     sh_until(manager, "shoal node inspect node2", r#""Site": 2"#);
 
-    let stack = serde_json::json!({"services": {
-        "db": {"image": WEB_IMAGE, "deploy": {"placement": {"constraints": ["node.hostname==node2"]}}},
-        "app": {"image": WEB_IMAGE, "depends_on": ["db"], "stop_signal": "SIGKILL"},
+    let quick = json!({"monitor": "100ms"});
+    let on_node2 = json!({"constraints": ["node.hostname==node2"]});
+    let stack = json!({"services": {
+        "db": {"image": WEB_IMAGE, "deploy": {"update_config": quick, "placement": on_node2}},
+        "app": {
+            "image": WEB_IMAGE,
+            "depends_on": ["db"],
+            "stop_signal": "SIGKILL",
+            "deploy": {"update_config": quick},
+        },
     }});
     fs::write(manager.data_root().join("shop.yml"), stack.to_string()).unwrap();
     let summary = sh(manager, "shoal stack deploy --resolve-image never -c shop.yml shop 2>&1");
