@@ -62,6 +62,10 @@ impl Heartbeats {
         self.lines.get(node).is_some_and(|line| line.is_suspect(self.len(), now))
     }
 
+    pub(super) fn was_quick(&self, node: &str) -> bool {
+        self.lines.get(node).is_some_and(|line| line.was_quick)
+    }
+
     pub(super) fn suspects(&self, now: Timestamp) -> impl Iterator<Item = &String> {
         self.lines
             .iter()

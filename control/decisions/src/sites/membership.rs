@@ -20,6 +20,9 @@ use std::{collections::BTreeMap, time::Duration};
 /// A stored distance changes only by more than this fraction (1/n) of it.
 const DISTANCE_TOLERANCE: u32 = 8;
 
+/// For this long after it has joined, a node can found a site within seconds.
+const NEWCOMER: Duration = Duration::from_secs(300);
+
 pub(super) struct Membership<'a> {
     survey: &'a SiteSurvey,
     state: &'a State,
@@ -166,12 +169,16 @@ impl<'a> Membership<'a> {
         if !can_be_landmark(node) {
             return None;
         }
+        // A new node's first stack should find its site. For any other node, a full queue is the
+        // likelier cause, and the site would come and go with the load.
+        let is_newcomer = self.state.latest().since(node.meta.created) < NEWCOMER
+            && !self.survey.heartbeats.was_quick(&node.id);
         let mut is_far_from_any = false;
         for landmark in self.landmarks.values().filter(|landmark| is_ready(landmark)) {
             let readings = self.survey.readings(&landmark.id, &node.id)?;
             let has_slow_heartbeats = landmark.id == self.survey.leader
                 && self.survey.heartbeats.is_suspect(&node.id, self.now);
-            if readings.is_far(has_slow_heartbeats) {
+            if readings.has_stayed_far() || is_newcomer && readings.is_far(has_slow_heartbeats) {
                 is_far_from_any = true;
             } else if !readings.is_unreachable() {
                 return None;

@@ -9,7 +9,7 @@ use std::time::Duration;
 const LEAVING: Duration = Duration::from_millis(15);
 /// How long every measurement has to confirm that a path has become longer.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// Measurements in a row that make a node without a site far from a landmark.
+/// Measurements in a row that make a new node far from a landmark.
 const FAR_STREAK: u32 = 2;
 /// Measurements in a row without a response that do the same.
 const SILENT_STREAK: u32 = 3;
@@ -30,6 +30,8 @@ pub(super) struct Readings {
     silences: u32,
     /// Results in a row above [`SAME_SITE`].
     far_streak: u32,
+    /// When the first of them came.
+    far_since: Option<Timestamp>,
     /// The shortest round trip since the path last became longer.
     shortest: Option<Duration>,
     /// The results since the last one that agreed with `shortest`.
@@ -56,6 +58,7 @@ impl Readings {
         self.silences = 0;
         self.far_streak =
             if round_trip > SAME_SITE { self.far_streak.saturating_add(1) } else { 0 };
+        self.far_since = if self.far_streak > 0 { self.far_since.or(Some(now)) } else { None };
         self.away_since = if round_trip > LEAVING { self.away_since.or(Some(now)) } else { None };
         let shortest = self.shortest.map_or(round_trip, |shortest| shortest.min(round_trip));
         self.shortest = Some(shortest);
@@ -89,12 +92,22 @@ impl Readings {
             FIRST_RETRY.saturating_mul(2_u32.saturating_pow(self.failures - 1)).min(REFRESH)
         } else if !is_own && self.far_streak > 0 && self.far_streak < FAR_STREAK {
             Duration::ZERO
-        } else if self.longer.is_some() || is_own && self.away_since.is_some() {
+        } else if self.is_doubtful(is_own) {
             DOUBTFUL_REFRESH
         } else {
             REFRESH
         };
         self.tried.after(pause)
+    }
+
+    /// Frequent measurements are more likely to find a gap in the load.
+    fn is_doubtful(&self, is_own: bool) -> bool {
+        let may_be_far = if is_own {
+            self.away_since.is_some()
+        } else {
+            self.far_since.is_some() && !self.has_stayed_far()
+        };
+        may_be_far || self.longer.is_some()
     }
 
     /// The length of the path without jitter.
@@ -115,6 +128,11 @@ impl Readings {
     /// `has_slow_heartbeats` stands for one measurement, if the other is far beyond any doubt.
     pub(super) fn is_far(&self, has_slow_heartbeats: bool) -> bool {
         self.far_streak >= FAR_STREAK || has_slow_heartbeats && self.away_since.is_some()
+    }
+
+    /// Whether the node has been far for longer than load would explain.
+    pub(super) fn has_stayed_far(&self) -> bool {
+        self.far_since.is_some_and(|since| self.measured.since(since) >= PATIENCE)
     }
 
     pub(super) fn is_unreachable(&self) -> bool {

@@ -171,6 +171,18 @@ fn minutes_of_full_queues_change_no_site_and_no_distance() {
 }
 
 #[test]
+fn a_lan_s_full_queue_founds_no_site_even_under_a_new_leader_but_a_lasting_distance_does() {
+    let mut cluster = Cluster::at(&[0, 1]);
+    cluster.run(400);
+    cluster.survey = SiteSurvey::new(id(0));
+    cluster.positions.insert(id(1), 40);
+    cluster.run(540);
+    assert!(!cluster.world.state.sites().are_several());
+    cluster.run(120);
+    assert_eq!(cluster.sites(), "12");
+}
+
+#[test]
 fn a_new_leader_believes_a_longer_distance_only_when_it_lasts() {
     let mut cluster = Cluster::at(&[0, 40]);
     cluster.run(15);
