@@ -20,7 +20,7 @@ mod volumes;
 
 use crate::{
     filters::{Filters, Refusals, load_for},
-    sites::{Affinity, SitePreference},
+    sites::{Affinity, SitePreference, has_callees},
     stale_nodes::StaleNodes,
     volumes::{Placement, Volumes, local_volumes},
 };
@@ -172,6 +172,10 @@ impl Scheduler {
         groups.sort_by_key(|group| {
             (group.tasks.first().map(|w| w.created), group.service, group.version)
         });
+        if state.sites().are_several() {
+            // A caller can only follow a callee that has a node. The sort is stable.
+            groups.sort_by_cached_key(|group| has_callees(state, group.service));
+        }
         groups
     }
 }

@@ -18,7 +18,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use affinity::{Affinity, has_only_callers};
+pub(crate) use affinity::{Affinity, has_callees, has_only_callers};
 pub use observed_calls::ObservedCalls;
 pub(crate) use preference::{SitePreference, SiteSet, site_slot};
 pub use survey::{SiteProbe, SiteSurvey};

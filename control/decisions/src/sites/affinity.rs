@@ -192,6 +192,13 @@ impl Partner {
     }
 }
 
+/// Whether the service with this id calls any other.
+pub(crate) fn has_callees(state: &State, service: &str) -> bool {
+    let service = state.services.get(service);
+    service
+        .is_some_and(|service| state.call_graph().callees(&service.name().into()).next().is_some())
+}
+
 /// Whether other services call this one, and it calls none. A client creates such services first.
 pub(crate) fn has_only_callers(state: &State, service: &Service) -> bool {
     if !state.sites().are_several() || stays_spread(state, service) {

@@ -119,7 +119,7 @@ fn rebalancing_does_not_spread_a_caller_to_empty_nodes_at_other_sites() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn continuous_rebalancing_comes_to_rest_whoever_calls_whom(

@@ -46,6 +46,17 @@ fn services_that_start_in_one_call_meet_at_one_site() {
 }
 
 #[test]
+fn a_caller_that_has_waited_longer_still_follows_its_callee() {
+    let mut world = three_sites();
+    declare(&mut world, "app>db");
+    world.service("app", 2, &[], |_| {});
+    world.settle_but_schedule();
+    world.pass(1_000);
+    start(&mut world, "db", 1, |spec| constrain(spec, "node.hostname == host-b2"));
+    assert_eq!(sites(&world, "app"), "bb");
+}
+
+#[test]
 fn a_stack_s_cache_waits_until_the_site_of_its_database_is_known() {
     let mut world = three_sites();
     declare(&mut world, "app>db app>cache");
