@@ -12,6 +12,8 @@
 //! others that have a running task. All of this is read from the tasks that the update made. Only the
 //! number of slots at its start, the end of monitoring and the failure are stored with the service.
 //!
+//! A slot in which nothing runs is not in progress while its new task waits for room on a node.
+//!
 //! A verified update replaces slots in steps, and waits after each for the verdict of [`crate::Judge`].
 use super::{
     handover,
@@ -207,13 +209,21 @@ fn continue_update<'a>(
         let failure = UpdateFailure { task, err, ended: plan.now };
         return fail(plan, service, status, &settings, &because, failure);
     }
-    if room::matters(service) && room::make(plan, service, status, slots, &outdated) {
+    if status.in_progress()
+        && settings.start_first
+        && room::make(plan, service, status, slots, &outdated)
+    {
         return;
     }
+    let surplus = room::surplus(plan.state, service);
+    let is_awaited = |task: &Task| !surplus.contains(task.id.as_str());
     // The first step waits until the judge has stored the old tasks' past.
     if service.is_on_probation()
         && (status.verification.is_none()
-            || slots.values().flatten().any(|task| service.awaits_verdict(task)))
+            || slots
+                .values()
+                .flatten()
+                .any(|task| service.awaits_verdict(task) && is_awaited(task)))
     {
         return;
     }
@@ -221,7 +231,15 @@ fn continue_update<'a>(
     let begun = |o: &Outdated<'_>| slots[&o.slot_id].iter().any(is_attempt);
     // These slots belong to an update from before the service was scaled.
     let before = outdated.iter().filter(|o| o.overlaps && !begun(o)).count();
-    let under_way = mine.iter().filter(|t| plan.is_under_way(t, settings.delay)).count() + before;
+    if !surplus.is_empty() {
+        tracing::debug!(
+            service = service.name(),
+            tasks = surplus.len(),
+            "the update does not wait for replicas that have no room"
+        );
+    }
+    let awaited = mine.iter().filter(|task| is_awaited(task));
+    let under_way = awaited.filter(|task| plan.is_under_way(task, settings.delay)).count() + before;
     let overlap = outdated.iter().any(|o| o.overlaps);
     // The orchestrator looks at a service again after each change only if its message has the reason.
     let held = outdated.iter().filter(|o| o.overlaps).find_map(|o| {
@@ -238,7 +256,7 @@ fn continue_update<'a>(
         }
         // The successor of a lost task does not belong to the update, and may wait for long.
         if status.in_progress() && !overlap {
-            monitor_replaced(plan, service, status, &settings, &mine);
+            monitor_replaced(plan, service, status, &settings, &mine, surplus.len());
         }
         return;
     }
@@ -450,13 +468,15 @@ fn fail(
     }
 }
 
-/// Monitors the last slots after all are replaced, then completes the update.
+/// Monitors the last slots after all are replaced, then completes the update. `surplus` is the
+/// number of replicas that have no room.
 fn monitor_replaced(
     plan: &mut Plan<'_>,
     service: &Service,
     status: &UpdateStatus,
     settings: &Settings,
     mine: &[&Task],
+    surplus: usize,
 ) {
     let done = mine.iter().filter_map(|t| t.times.running.or(t.times.ended)).max();
     let nothing_to_watch = status.slots == Some(0);
@@ -481,7 +501,12 @@ fn monitor_replaced(
             _ => String::new(),
         });
         let note = room::note_in(&status.message);
-        let message = format!("{message}{note}{}", verdicts.unwrap_or_default());
+        let waiting = match surplus {
+            0 => String::new(),
+            1 => "; 1 replica still waits for a node".to_owned(),
+            count => format!("; {count} replicas still wait for a node"),
+        };
+        let message = format!("{message}{note}{}{waiting}", verdicts.unwrap_or_default());
         let completed = Some(plan.now);
         set_status(plan, service, UpdateStatus { state, message, completed, ..status.clone() });
     } else if status.monitored_until.is_none() {

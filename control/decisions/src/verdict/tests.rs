@@ -99,6 +99,30 @@ fn five_errors_condemn_after_one_more_period_and_only_the_new_task_shows_them() 
 }
 
 #[test]
+fn a_replica_without_room_is_no_step() {
+    let mut world = World::new();
+    world.node("n1");
+    world.node("n2");
+    world.service("web", 3, &[], |spec| {
+        let template = spec.task_template.get_or_insert_default();
+        template.placement.get_or_insert_default().max_replicas = Some(1);
+    });
+    world.run();
+    let mut court = Court { world, judge: Judge::default(), rejected: [0, 0] };
+    court.pass(10, WELL, NONE);
+    court.world.revise("web", Revision::Tasks, |spec| {
+        let labels = [(VERIFY_LABEL, "true"), ("shoal.http.ports", "80")];
+        spec.labels = Some(labels.map(|(k, v)| (k.to_owned(), v.to_owned())).into());
+    });
+    court.world.run();
+    court.pass(60, WELL, WELL);
+    assert_eq!(court.versions(), [court.world.of("web").spec_version; 2]);
+    let (state, message) = court.status();
+    assert_eq!(state, UpdateState::Completed, "{message}");
+    assert!(message.starts_with("update completed and verified"), "{message}");
+}
+
+#[test]
 fn errors_of_a_first_moment_do_not_condemn_a_task_that_recovers() {
     let mut court = Court::new(3, |_| {});
     court.pass(1, WELL, (5, 5));

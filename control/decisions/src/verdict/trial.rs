@@ -6,7 +6,7 @@ use super::{
     history::{History, PERIOD, PERIOD_ATTEMPTS},
 };
 use crate::{
-    orchestrator::monitor,
+    orchestrator::{monitor, room},
     serving::{Serving, is_backend},
 };
 use shoal_model::{OutgoingCalls, Service, State, Task, TaskState, Timestamp, Tolerance};
@@ -234,7 +234,10 @@ impl Trial {
         self.refusals
             .retain(|id, _| state.tasks.get(id).is_some_and(|task| is_backend(state, task)));
         let tasks = || state.tasks_of_service(&service.id);
-        let mut awaited = tasks().filter(|task| service.awaits_verdict(task)).peekable();
+        let surplus = room::surplus(state, service);
+        let mut awaited = tasks()
+            .filter(|task| service.awaits_verdict(task) && !surplus.contains(task.id.as_str()))
+            .peekable();
         let is_starting = |task: &Task| {
             task.desired <= TaskState::Running && task.status.state < TaskState::Running
         };

@@ -40,6 +40,9 @@ impl Invariant for Updates {
             if task.status.state >= TaskState::Running || task.desired > TaskState::Running {
                 self.over(&task.service_id, &task.id);
             }
+            if let Some(refused) = refused_in_idle_slot(step, task) {
+                self.over(&task.service_id, &refused);
+            }
         }
         if step.txn.author != Author::Orchestrator {
             return Ok(());
@@ -101,6 +104,19 @@ impl Updates {
             open.slots.retain(|_, id| id != task);
         }
     }
+}
+
+/// The ID of a task that the scheduler has rejected, if nothing runs in this task's slot. An update
+/// need not wait for it.
+fn refused_in_idle_slot(step: &Step<'_>, task: &Task) -> Option<String> {
+    let others = step.others_of_slot(task);
+    let mut wanted = others.iter().copied().chain([task]).filter(|task| task.is_wanted());
+    if wanted.clone().any(|task| task.status.state == TaskState::Running) {
+        return None;
+    }
+    let refused =
+        wanted.find(|task| task.status.state == TaskState::Pending && !task.status.err.is_empty());
+    refused.map(|task| task.id.clone())
 }
 
 /// A `start-first` update has an old task stop first only for its volume, or if it says that it lacks

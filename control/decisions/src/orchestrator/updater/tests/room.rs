@@ -1,4 +1,4 @@
-//! Updates with `start-first` on nodes that are full.
+//! Updates on nodes that are full.
 use super::*;
 use serde_json::{from_value, json};
 use shoal_model::docker::ServiceSpec;
@@ -91,4 +91,53 @@ fn an_old_task_stays_if_the_new_one_would_not_fit_in_its_place() {
     world.revise("web", Revision::Tasks, |spec| reserve(spec, 2_000));
     assert_eq!(fewest_serving(&mut world), 3);
     assert_eq!(status(&world), (UpdateState::Updating, "update in progress".to_owned()));
+}
+
+fn overfull(replicas: i64, order: Order, limit: fn(&mut ServiceSpec)) -> World {
+    let mut world = three_nodes();
+    world.service("web", replicas, &[], |spec| {
+        spec.update_config.get_or_insert_default().order = Some(order);
+        limit(spec);
+    });
+    world.run();
+    world
+}
+
+#[test]
+fn replicas_without_room_do_not_hold_back_the_others() {
+    for order in [Order::STOP_FIRST, Order::START_FIRST] {
+        for limit in [one_per_node, host_port, most_memory] {
+            let mut world = overfull(5, order, limit);
+            world.update("web");
+            assert_eq!(fewest_serving(&mut world), 2, "{order:?}");
+            assert_eq!(world.running("web").iter().filter(|task| is_new(task)).count(), 3);
+            let (state, message) = status(&world);
+            assert_eq!(state, UpdateState::Completed, "{order:?}");
+            assert!(message.ends_with("; 2 replicas still wait for a node"), "{message}");
+        }
+    }
+}
+
+#[test]
+fn a_replica_without_room_holds_back_a_specification_that_fits_nowhere() {
+    for order in [Order::STOP_FIRST, Order::START_FIRST] {
+        let mut world = overfull(4, order, most_memory);
+        world.revise("web", Revision::Tasks, |spec| reserve(spec, 2_000));
+        assert_eq!(fewest_serving(&mut world), 3);
+        assert_eq!(new(&world).len(), 1);
+        assert_eq!(status(&world), (UpdateState::Updating, "update in progress".to_owned()));
+    }
+}
+
+#[test]
+fn a_full_node_does_not_hold_back_the_update_of_a_global_service() {
+    let mut world = three_nodes();
+    world.service("other", 1, &[], most_memory);
+    world.run();
+    world.global("web", most_memory);
+    world.run();
+    world.update("web");
+    assert_eq!(fewest_serving(&mut world), 1);
+    let message = "update completed; 1 replica still waits for a node".to_owned();
+    assert_eq!(status(&world), (UpdateState::Completed, message));
 }
