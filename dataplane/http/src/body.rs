@@ -1,7 +1,7 @@
 //! The bodies of requests and responses.
 use crate::{
-    cores::{requests::WrongLength, responses::Malformed},
-    upstream::Lease,
+    cores::{grpc, requests::WrongLength, responses::Malformed},
+    upstream::{Lease, is_rejection},
 };
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -116,4 +116,25 @@ pub(crate) fn empty(status: StatusCode) -> Response<Body> {
     let mut response = Response::new(Body::EMPTY);
     *response.status_mut() = status;
     response
+}
+
+/// Turns a failure of the proxy's own into a status of gRPC. Other responses stay as they are.
+pub(crate) fn in_grpc_form(response: Response<Body>) -> Response<Body> {
+    // Only the proxy's own responses are whole. A rejection for overload has gRPC's form already.
+    if !matches!(response.body(), Body::Whole(_)) || is_rejection(response.headers()) {
+        return response;
+    }
+    let message = match response.status() {
+        StatusCode::FORBIDDEN => "shoal: the service's policy does not allow this call",
+        StatusCode::GATEWAY_TIMEOUT => "shoal: the task has not responded in time",
+        StatusCode::BAD_GATEWAY => "shoal: the task has not responded",
+        StatusCode::SERVICE_UNAVAILABLE => "shoal: no task serves, or there are too many calls",
+        _ => "shoal: the call is malformed",
+    };
+    let mut failure = empty(StatusCode::OK);
+    *failure.headers_mut() = grpc::failure(response.status(), message);
+    failure
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    failure
 }

@@ -4,7 +4,7 @@ use super::{
     wire::{Wire, read_some},
 };
 use crate::{
-    body::{Body, empty, plain},
+    body::{Body, in_grpc_form, plain},
     caller::Permit,
     cores::{grpc, headers},
     mesh::Link,
@@ -12,7 +12,7 @@ use crate::{
     upstream::{self, Sending, Session},
     worker::{Seat, Worker},
 };
-use http::{HeaderValue, Method, Response, StatusCode, header::CONTENT_TYPE, request::Parts};
+use http::{HeaderValue, Method, Response, StatusCode, request::Parts};
 use std::{cell::Cell, io, net::Ipv4Addr, rc::Rc};
 use tokio::{net::TcpStream, time::timeout};
 
@@ -92,22 +92,5 @@ pub(super) async fn respond(
         Ok((pool, sending)) => upstream::forward(worker, pool, head, body, &sending).await,
         Err(status) => plain(status),
     };
-    // Only the proxy's own responses are whole. A rejection for overload has gRPC's form already.
-    if !matches!(response.body(), Body::Whole(_))
-        || !grpc::is_call(head)
-        || upstream::is_rejection(response.headers())
-    {
-        return response;
-    }
-    let message = match response.status() {
-        StatusCode::FORBIDDEN => "shoal: the service's policy does not allow this call",
-        StatusCode::GATEWAY_TIMEOUT => "shoal: the task has not responded in time",
-        StatusCode::BAD_GATEWAY => "shoal: the task has not responded",
-        StatusCode::SERVICE_UNAVAILABLE => "shoal: no task serves, or there are too many calls",
-        _ => "shoal: the call is malformed",
-    };
-    let mut failure = empty(StatusCode::OK);
-    *failure.headers_mut() = grpc::failure(response.status(), message);
-    failure.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    failure
+    if grpc::is_call(head) { in_grpc_form(response) } else { response }
 }

@@ -1,8 +1,9 @@
 //! One request and its response: checks, the router, and what is counted and logged at the end.
 use super::{Client, Visit, between, progress::Progress};
 use crate::{
-    body::{Body, BodyError, Polled, empty, plain},
+    body::{Body, BodyError, Polled, empty, in_grpc_form, plain},
     cores::{
+        grpc,
         headers::{self, Origin},
         targets,
     },
@@ -55,6 +56,7 @@ pub(super) fn begin(
         worker,
         progress: progress.clone(),
         meter: client.link.is_none().then(|| (worker.no_router.clone(), worker.now())),
+        is_grpc: client.link.is_none() && grpc::is_call(&head),
         status: CLIENT_LEFT,
         bytes: 0,
         line: None,
@@ -123,6 +125,10 @@ fn outgoing(
     record.status = response.status().as_u16();
     if let Some((meter, _)) = &record.meter {
         meter.handle_outcome(response.status().is_server_error());
+    }
+    // gRPC's form has the status 200, so the metrics and the log take the status before it.
+    if record.is_grpc && matches!(record.status, 502..=504) {
+        response = in_grpc_form(response);
     }
     record.progress.has_response.set(true);
     record.progress.awaits_reading.set(true);
@@ -250,6 +256,8 @@ struct Record {
     progress: Rc<Progress>,
     /// With the time of its start. `None` for a caller's.
     meter: Option<(Rc<Meter>, Duration)>,
+    /// Whether it is a call of gRPC through a route.
+    is_grpc: bool,
     status: u16,
     bytes: u64,
     line: Option<Box<Line>>,

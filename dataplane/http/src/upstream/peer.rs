@@ -293,14 +293,13 @@ impl Lease {
         Poll::Ready(frame)
     }
 
-    /// The server has not finished its response. Returns the frame that tells a caller of gRPC.
+    /// The server has not finished its response. Returns the frame that tells a client of gRPC.
     fn handle_break(&mut self, is_reset: bool) -> Option<Result<Frame<Bytes>, BodyError>> {
         self.attempt.handle_outcome(true);
-        let Some(caller) = &self.peer.caller else {
-            self.attempt.worker.refuse(Refusal::Response);
-            return None;
-        };
-        caller.refused.count(Refusal::Response);
+        match &self.peer.caller {
+            Some(caller) => caller.refused.count(Refusal::Response),
+            None => self.attempt.worker.refuse(Refusal::Response),
+        }
         // A reset has a reason of its own, which is passed on.
         (self.attempt.is_grpc && !is_reset).then(|| {
             self.connection = None;

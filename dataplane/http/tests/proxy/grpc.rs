@@ -1,11 +1,17 @@
 //! A real client and real servers of gRPC.
-use crate::fixture::{Fixture, PATIENCE, Task};
+use crate::{
+    clients::{Client, read},
+    fixture::{Fixture, PATIENCE, Task, until, whole},
+};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::{server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use shoal_routes::Scheme;
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
-use tokio::{task::JoinSet, time::sleep};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 use tonic::{Code, Request, Response, Status, Streaming, client, server, transport::Endpoint};
 use tonic_prost::ProstCodec;
 
@@ -70,4 +76,49 @@ async fn the_calls_of_one_channel_reach_all_tasks_and_keep_their_status() {
     assert_eq!(answers, tasks.iter().map(of).collect());
     let failure = call(["one", "fail"]).await.unwrap_err();
     assert_eq!((failure.code(), failure.message()), (Code::ResourceExhausted, "no more"));
+}
+
+#[tokio::test]
+async fn a_stream_whose_task_is_killed_ends_as_unavailable() {
+    let task = Task::deaf();
+    let mut servers = JoinSet::new();
+    serve(&task, &mut servers).await;
+    let mut f = Fixture::new(&[&task]).await;
+    f.pool("app").scheme = Scheme::H2c;
+    f.send().await;
+    let endpoint = Endpoint::from_shared(format!("http://{}", f.at)).unwrap().timeout(PATIENCE);
+    let channel = endpoint.origin("http://app.test".parse().unwrap()).connect().await.unwrap();
+    let mut client = client::Grpc::new(channel);
+    client.ready().await.unwrap();
+    let request = Request::new(stream::iter(["one".to_owned()]).chain(stream::pending()));
+    let call = client.streaming(request, "/test.Echo/Talk".parse().unwrap(), Texts::default());
+    let mut answers = call.await.unwrap().into_inner();
+    timeout(PATIENCE, answers.message()).await.unwrap().unwrap();
+    servers.shutdown().await;
+    let lost = timeout(PATIENCE, answers.message()).await.unwrap().unwrap_err();
+    assert_eq!(lost.code(), Code::Unavailable, "{lost}");
+    assert_eq!(f.refused("response").await, 1.0);
+}
+
+#[tokio::test]
+async fn only_a_routes_own_failure_gets_the_form_of_grpc_and_it_is_counted_as_it_was() {
+    let task = Task::new().await;
+    let mut f = Fixture::new(&[&task]).await;
+    let mut client = Client::two(f.at).await;
+    let mut call = async |kind| {
+        let headers = [("content-type", kind), ("status", "502")];
+        read(client.send("POST app/", &headers, whole("message")).await.unwrap()).await
+    };
+    assert_eq!(call("application/grpc").await.status, 502, "the task's own response");
+
+    f.settings.access_log = true;
+    f.send().await;
+    f.serve("app", &[]).await;
+    let failure = call("application/grpc").await;
+    assert_eq!((failure.status, failure.header("grpc-status")), (200, "14"));
+    assert!(failure.header("grpc-message").starts_with("shoal: no task"), "{failure:?}");
+    assert_eq!(f.metric(r#"requests_total{router="app",service="app",code="503"}"#).await, 1.0);
+    let log = || std::fs::read_to_string(&f.launch.access_log).unwrap_or_default();
+    until("the line", async || log().contains(r#""status":503"#)).await;
+    assert_eq!(call("application/grpc-web").await.status, 503);
 }
