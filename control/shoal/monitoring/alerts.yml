@@ -145,10 +145,15 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests of router {{ $labels.router }} fail"
           description: "`shoal http trace URL` names its tasks. Look at their logs."
 
-      # Requests by a route have the alert above.
+      # A route's gRPC errors have the code 200, so the alert above misses them. Requests from outside are left out
+      # only while that alert covers their service.
       - alert: ShoalCallsFail
         expr: >-
-          sum by (caller, service) (rate(shoal_request_errors_total{caller!="outside"}[5m]))
+          (sum by (caller, service) (rate(shoal_request_errors_total[5m]))
+          unless on (caller, service) label_replace(label_replace(
+          sum by (service_name) (rate(shoal_http_requests_total{code=~"5.."}[5m]))
+          / sum by (service_name) (rate(shoal_http_requests_total[5m])) > 0.05,
+          "service", "$1", "service_name", "(.*)"), "caller", "outside", "", ""))
           / sum by (caller, service) (rate(shoal_requests_total[5m])) > 0.05
         for: 5m
         labels: { severity: warning }

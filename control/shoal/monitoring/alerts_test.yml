@@ -270,6 +270,17 @@ tests:
         values: "0+100x20"
       - series: 'shoal_request_errors_total{caller="outside", service="db"}'
         values: "0+20x20"
+      # The route's own alert covers db. It misses the gRPC errors of rpc.
+      - series: 'shoal_http_requests_total{router="db", service="db-80", service_name="db", code="200"}'
+        values: "0+80x20"
+      - series: 'shoal_http_requests_total{router="db", service="db-80", service_name="db", code="500"}'
+        values: "0+20x20"
+      - series: 'shoal_http_requests_total{router="rpc", service="rpc-80", service_name="rpc", code="200"}'
+        values: "0+100x20"
+      - series: 'shoal_requests_total{caller="outside", service="rpc"}'
+        values: "0+100x20"
+      - series: 'shoal_request_errors_total{caller="outside", service="rpc"}'
+        values: "0+30x20"
       # One caller gets slow after two hours, the other one has always been.
       - series: 'shoal_request_duration_seconds_bucket{caller="api", service="db", le="0.1024"}'
         values: "0+100x120 12000x30"
@@ -292,6 +303,10 @@ tests:
             exp_annotations:
               summary: "20% of api's requests to db fail"
               description: "`shoal top --requests db` on a manager shows them by task."
+          - exp_labels: { severity: warning, caller: outside, service: rpc }
+            exp_annotations:
+              summary: "30% of outside's requests to rpc fail"
+              description: "`shoal top --requests rpc` on a manager shows them by task."
       - { alertname: ShoalCallsSlower, eval_time: 125m, exp_alerts: [] }
       - alertname: ShoalCallsSlower
         eval_time: 140m
