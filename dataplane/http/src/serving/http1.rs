@@ -3,6 +3,7 @@
 use super::{
     Client, exchange,
     gate::Gate,
+    progress::Fin,
     tunnel,
     wire::{Wire, read_some},
 };
@@ -18,7 +19,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::TokioIo;
-use std::{cell::RefCell, pin::pin, rc::Rc, time::Duration};
+use std::{cell::RefCell, future::poll_fn, pin::pin, rc::Rc, task::Poll, time::Duration};
 use tokio::{
     io::AsyncWriteExt,
     time::{Instant, sleep, timeout, timeout_at},
@@ -87,16 +88,21 @@ async fn converse(client: &Rc<Client>, mut wire: Wire) -> Option<Wire> {
     let mut connection = builder.serve_connection(TokioIo::new(wire), service);
     progress.has_moved.set(true);
     progress.look(Duration::ZERO);
+    progress.fin.set(Fin::Awaited(Instant::now()));
     let mut pause = progress.pause();
     let mut timer = pin!(sleep(pause));
     let end = loop {
+        // It needs no waker: it is asked after each poll of the connection, and after each look.
+        let release =
+            poll_fn(|_| if progress.release_fin() { Poll::Ready(()) } else { Poll::Pending });
         tokio::select! {
             biased;
             end = &mut connection => break Some(end),
+            () = release => continue,
             () = &mut timer => {}
         }
         let is_quiet = !progress.look(pause).is_zero();
-        let is_busy = progress.open.get() > 0 || progress.has_unsent.get();
+        let is_busy = progress.is_busy();
         if is_quiet && !is_busy && !progress.has_unread.get() {
             break None;
         }
@@ -111,6 +117,7 @@ async fn converse(client: &Rc<Client>, mut wire: Wire) -> Option<Wire> {
         pause = progress.pause();
         timer.as_mut().reset(Instant::now() + pause);
     };
+    progress.fin.set(Fin::Passes);
     let parts = connection.into_parts();
     let mut wire = parts.io.into_inner();
     if let Some(gate) = wire.gate.take() {

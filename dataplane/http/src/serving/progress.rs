@@ -5,12 +5,28 @@ use crate::{
     meters::Refusal,
 };
 use std::{cell::Cell, time::Duration};
+use tokio::time::Instant;
 
 /// Shortest and longest time between two looks.
 pub(super) const LOOK: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 
 /// A caller's response counts as unread after this time.
 pub(super) const UNREAD: Duration = Duration::from_secs(1);
+
+/// A client whose FIN follows its request sooner may have closed only its own direction, and gets the
+/// response. One that waits longer has given up. `ebpf/maps/src/exchange.rs` has the same rule.
+const MIN_PATIENCE: Duration = Duration::from_millis(250);
+
+/// What becomes of a client's FIN. hyper's server of HTTP/1 cancels a request when it sees one.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Fin {
+    #[default]
+    Passes,
+    /// With the time of the client's last bytes.
+    Awaited(Instant),
+    /// It was a half-close, and hyper has not seen it.
+    Withheld,
+}
 
 #[derive(Default)]
 pub(super) struct Progress {
@@ -31,6 +47,7 @@ pub(super) struct Progress {
     pub(super) has_unread: Cell<bool>,
     /// Bytes that a tunnel has written since this was cleared.
     pub(super) written: Cell<usize>,
+    pub(super) fin: Cell<Fin>,
     quiet: Cell<Duration>,
     unread: Cell<Option<Permit>>,
 }
@@ -63,6 +80,42 @@ impl Progress {
         let is_too_many = permit.is_none();
         self.unread.set(permit);
         is_too_many
+    }
+
+    /// Whether a request is open, or a response has yet to be sent.
+    pub(super) fn is_busy(&self) -> bool {
+        self.open.get() > 0 || self.has_unsent.get()
+    }
+
+    pub(super) fn handle_bytes(&self) {
+        if let Fin::Awaited(_) = self.fin.get() {
+            self.fin.set(Fin::Awaited(Instant::now()));
+        }
+    }
+
+    /// Returns whether the reader may see the end of the client's stream.
+    pub(super) fn handle_fin(&self) -> bool {
+        match self.fin.get() {
+            Fin::Awaited(since) if self.is_busy() && since.elapsed() < MIN_PATIENCE => {
+                tracing::debug!("a client has half-closed, and still gets its response");
+                self.fin.set(Fin::Withheld);
+                false
+            }
+            Fin::Withheld => false,
+            Fin::Awaited(_) | Fin::Passes => true,
+        }
+    }
+
+    /// Lets a withheld FIN pass once the response is sent, or if it has cut the request's body short.
+    /// Returns whether it did. Nothing wakes the reader for that.
+    pub(super) fn release_fin(&self) -> bool {
+        // The body may only seem to be short until its last bytes have been fetched.
+        let is_cut_short = self.awaits_body.get() && !self.quiet.get().is_zero();
+        let is_due = matches!(self.fin.get(), Fin::Withheld) && (!self.is_busy() || is_cut_short);
+        if is_due {
+            self.fin.set(Fin::Passes);
+        }
+        is_due
     }
 
     /// The time to the next look.

@@ -64,13 +64,19 @@ impl AsyncRead for Wire {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Wire { stream, unread, gate, .. } = &mut *self;
+        let Wire { stream, unread, gate, progress } = &mut *self;
         let mut read = |buffer: &mut ReadBuf<'_>| {
             if unread.is_empty() {
-                return Pin::new(&mut *stream.io()).poll_read(context, buffer);
+                let before = buffer.filled().len();
+                ready!(Pin::new(&mut *stream.io()).poll_read(context, buffer))?;
+                if buffer.filled().len() == before {
+                    return if progress.handle_fin() { Poll::Ready(Ok(())) } else { Poll::Pending };
+                }
+            } else {
+                let count = unread.len().min(buffer.remaining());
+                buffer.put_slice(&unread.split_to(count));
             }
-            let count = unread.len().min(buffer.remaining());
-            buffer.put_slice(&unread.split_to(count));
+            progress.handle_bytes();
             Poll::Ready(Ok(()))
         };
         match gate {

@@ -221,6 +221,13 @@ async fn the_first_request_of_a_connection_may_come_later_than_a_head_may_take()
 }
 
 #[tokio::test]
+async fn a_caller_that_half_closes_after_its_request_gets_the_response() {
+    let (f, [_task]) = Between::new().await;
+    let answer = half_closed(f.at, "GET / HTTP/1.0\r\n\r\n").await;
+    assert!(answer.starts_with("HTTP/1.0 200 OK"), "{answer}");
+}
+
+#[tokio::test]
 async fn a_response_without_a_date_gets_none() {
     let (mut f, []) = Between::new().await;
     let task = bounds::answering("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\na").await;

@@ -148,6 +148,14 @@ pub(crate) async fn raw(at: SocketAddr, request: &str) -> String {
     rest(&mut stream).await
 }
 
+/// Like [`raw`], and closes the client's direction after the bytes.
+pub(crate) async fn half_closed(at: SocketAddr, request: &str) -> String {
+    let mut stream = tcp(at).await;
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream.shutdown().await.unwrap();
+    rest(&mut stream).await
+}
+
 pub(crate) async fn rest(stream: &mut (impl AsyncRead + Unpin)) -> String {
     let mut bytes = Vec::new();
     let _ = timeout(PATIENCE, stream.read_to_end(&mut bytes)).await.unwrap();

@@ -146,10 +146,43 @@ async fn the_connection_to_a_task_ends_when_its_client_leaves() {
         if path == "/silent" {
             head(&mut client).await;
         }
+        // An earlier FIN would be a half-close.
+        sleep(300 * MS).await;
         drop(client);
         until("the end", async || task.open() == 0).await;
     }
     assert_eq!(f.metric(r#"requests_total{router="app",service="app",code="499"}"#).await, 1.0);
+}
+
+#[tokio::test]
+async fn a_client_that_half_closes_after_its_request_gets_the_response() {
+    let task = Task::new().await;
+    task.counts.delay_ms.store(20, SeqCst);
+    let f = Fixture::new(&[&task]).await;
+    let post = "POST / HTTP/1.1\r\nHost: app.test\r\nContent-Length: 4\r\n\r\nbody";
+    for (request, end, responses) in [
+        ("GET /old HTTP/1.0\r\nHost: app.test\r\n\r\n", "\n\n", 1),
+        ("GET /long HTTP/1.1\r\nHost: app.test\r\n\r\n", "x\r\n0\r\n\r\n", 1),
+        (post, "\nbody", 1),
+        (&post.repeat(2), "\nbody", 2),
+    ] {
+        let answer = half_closed(f.at, request).await;
+        assert_eq!(answer.matches(" 200 OK\r\n").count(), responses, "{request}");
+        assert!(answer.ends_with(end), "{request}: {answer}");
+    }
+    task.counts.delay_ms.store(700, SeqCst);
+    assert!(half_closed(f.at, post).await.ends_with("\nbody"), "a slow response");
+}
+
+#[tokio::test]
+async fn a_half_close_in_the_middle_of_a_body_ends_the_request() {
+    let task = Task::new().await;
+    let f = Fixture::new(&[&task]).await;
+    let request = "POST / HTTP/1.1\r\nHost: app.test\r\nContent-Length: 9\r\n\r\nbody";
+    let answer = half_closed(f.at, request).await;
+    assert!(!answer.contains(" 200 OK"), "{answer}");
+    until("the end", async || task.open() == 0).await;
+    assert_eq!(f.refused("slow").await, 0.0);
 }
 
 #[tokio::test]
