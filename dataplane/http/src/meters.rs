@@ -45,7 +45,7 @@ pub const METRICS: [[&str; 4]; 7] = [
         "request_duration_seconds",
         "histogram",
         "router, service, service_name",
-        "Time to the end of the response.",
+        "Time to the end of the response, or to its headers for event streams and gRPC.",
     ],
     ["retries_total", "counter", "service, service_name", "Further attempts to reach a task."],
     ["ejections_total", "counter", "service", "Times that a task was left out after errors."],

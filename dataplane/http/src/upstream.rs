@@ -15,7 +15,7 @@ mod search;
 mod session;
 mod windows;
 
-pub(crate) use departure::{Departure, Departures};
+pub(crate) use departure::{Departure, Departures, is_stream};
 pub(crate) use dialer::{Dialer, Host, Io, Sender, Target, tls_connector};
 pub(crate) use peer::{Lease, Peer};
 pub(crate) use place::{Entrance, is_rejection};
@@ -260,9 +260,8 @@ pub(crate) async fn forward(
         let grpc = is_grpc.then(|| grpc::status(response.headers())).flatten();
         let is_error = status.is_server_error() || grpc.is_some_and(grpc::blames_server);
         lease.attempt.is_grpc = is_grpc && grpc.is_none() && status == StatusCode::OK;
-        lease.attempt.is_stream = is_repeatable
-            && lease.size_hint().exact().is_none()
-            && departure::is_stream(response.headers());
+        lease.attempt.is_stream =
+            is_repeatable && lease.size_hint().exact().is_none() && is_stream(response.headers());
         lease.attempt.is_rejected = status.is_client_error() || grpc.is_some_and(|code| code != 0);
         let is_shed = is_error && is_rejection(response.headers());
         if is_shed {

@@ -58,6 +58,7 @@ pub(super) fn begin(
         meter: client.link.is_none().then(|| (worker.no_router.clone(), worker.now())),
         is_grpc: client.link.is_none() && grpc::is_call(&head),
         status: CLIENT_LEFT,
+        stream_began: None,
         bytes: 0,
         line: None,
     };
@@ -125,6 +126,10 @@ fn outgoing(
     record.status = response.status().as_u16();
     if let Some((meter, _)) = &record.meter {
         meter.handle_outcome(response.status().is_server_error());
+        // Nothing tells a stream of gRPC from a single call.
+        if record.is_grpc || upstream::is_stream(response.headers()) {
+            record.stream_began = Some(record.worker.now());
+        }
     }
     // gRPC's form has the status 200, so the metrics and the log take the status before it.
     if record.is_grpc && matches!(record.status, 502..=504) {
@@ -259,6 +264,8 @@ struct Record {
     /// Whether it is a call of gRPC through a route.
     is_grpc: bool,
     status: u16,
+    /// When the head of a stream came. How long a stream lasts says nothing of a task's speed.
+    stream_began: Option<Duration>,
     bytes: u64,
     line: Option<Box<Line>>,
 }
@@ -269,7 +276,8 @@ impl Drop for Record {
         self.progress.end();
         let Some((meter, started)) = &self.meter else { return };
         let took = self.worker.now().saturating_sub(*started);
-        meter.requests.borrow_mut().count(self.status, took);
+        let latency = self.stream_began.map_or(took, |began| began.saturating_sub(*started));
+        meter.requests.borrow_mut().count(self.status, latency);
         if self.status == CLIENT_LEFT {
             meter.handle_abandoned(took);
         }

@@ -104,7 +104,7 @@ impl Departures {
 }
 
 /// Whether a response with these headers goes on until one side leaves.
-pub(super) fn is_stream(headers: &HeaderMap) -> bool {
+pub(crate) fn is_stream(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map(|kind| kind.as_bytes()).unwrap_or_default();
     STREAMS.iter().any(|own| {
         kind.get(..own.len()).is_some_and(|start| start.eq_ignore_ascii_case(own.as_bytes()))

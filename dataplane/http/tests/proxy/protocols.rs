@@ -300,3 +300,36 @@ async fn requests_are_counted_and_logged_as_json_without_their_queries() {
     });
     assert_eq!(line, expected);
 }
+
+#[tokio::test]
+async fn the_life_of_a_stream_is_no_latency_and_that_of_a_download_is() {
+    let task = Task::new().await;
+    let mut f = Fixture::new(&[&task]).await;
+    f.pool("app").scheme = Scheme::H2c;
+    f.send().await;
+    let mut client = Client::two(f.at).await;
+    let life = 100 * MS;
+    let sum =
+        async || f.metric(r#"request_duration_seconds_sum{router="app",service="app"}"#).await;
+    for (header, is_stream) in [
+        (("give-content-type", "text/event-stream"), true),
+        (("content-type", "application/grpc"), true),
+        (("give-content-type", "text/plain"), false),
+    ] {
+        let before = sum().await;
+        let (sender, body) = fed();
+        let start = std::time::Instant::now();
+        let response = client.send("POST app/echo", &[header], body).await.unwrap();
+        let until_head = start.elapsed();
+        sleep(life).await;
+        drop(sender);
+        read(response).await;
+        until("the count", async || sum().await > before).await;
+        let counted = sum().await - before;
+        if is_stream {
+            assert!(counted <= (until_head + life / 2).as_secs_f64(), "{header:?}: {counted}");
+        } else {
+            assert!(counted >= life.as_secs_f64(), "{counted}");
+        }
+    }
+}
