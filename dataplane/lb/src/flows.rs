@@ -4,6 +4,7 @@
 mod former;
 mod listing;
 mod moving;
+mod renewal;
 mod sweeper;
 
 pub(crate) use former::{add_interfaces, share};
@@ -31,6 +32,7 @@ const MIN_FLOWS: u32 = 1_024;
 /// Largest table: with keys and the kernel's overhead, about 2.5 GiB.
 const MAX_MAX_FLOWS: u32 = 1 << 24;
 const TCP: u8 = 6;
+const UDP: u8 = 17;
 const SECOND: u64 = 1_000_000_000;
 
 /// Settings of the connection table.
@@ -190,8 +192,10 @@ pub(crate) fn usage(dir: &Path, settings: &FlowSettings) -> Result<FlowUsage, Lb
         visit(&dir.join(name), name, |key, flow| {
             let state = connection_state(key.protocol == TCP, flow.state_flags);
             let (_, label, _) = CONNECTION_STATES[state as usize];
-            if now.saturating_sub(flow.seen) <= timeouts[state as usize] {
-                entries += 1;
+            let is_recent = |time| now.saturating_sub(time) <= timeouts[state as usize];
+            entries += u64::from(is_recent(flow.seen));
+            // A renewed flow takes an entry, but is no open connection.
+            if is_recent(renewal::last_packet(key, flow)) {
                 *found.connections.entry(label).or_default() +=
                     u64::from(counts_as_connection(flow));
                 if flow.action == FlowAction::MeshForward as u32 && is_open(state) {

@@ -1,11 +1,16 @@
 //! Removes flows that are of no more use: those of ended connections, and UDP flows to ended tasks.
+//! Also [renews](super::renewal) idle UDP flows of published ports.
 
-use super::{FLOWS, FlowSettings, HALF_OPEN, SECOND, TABLES, TCP, open, visit};
+use super::{
+    FLOWS, FlowSettings, HALF_OPEN, SECOND, TABLES, TCP, UDP, open,
+    renewal::{Renewals, last_packet, renewed},
+    visit,
+};
 use crate::{LbError, kernel, maps::failed};
 use aya::maps::{HashMap, Map, MapData};
 use shoal_maps::{
-    CONNECTION_STATES, Flow, FlowAction, FlowKey, MAX_FLOWS, MAX_HALF_OPEN, UdpForward,
-    UdpForwardKey, connection_state, id, state_flags,
+    Flow, FlowAction, FlowKey, MAX_FLOWS, MAX_HALF_OPEN, UdpForward, UdpForwardKey,
+    connection_state, id, state_flags,
 };
 use std::{
     collections::BTreeSet,
@@ -13,8 +18,8 @@ use std::{
     time::Duration,
 };
 
-const UDP: u8 = 17;
 const BPF_NOEXIST: u64 = 1;
+const BPF_EXIST: u64 = 2;
 /// Name of the map with the backends of unconnected UDP sockets.
 pub(super) const UDP_FORWARD: &str = "UDP_FORWARD";
 /// A table is crowded if more than one of this many entries is in use.
@@ -43,15 +48,14 @@ impl FlowSweeper {
     }
 
     /// Removes expired entries. While a table is [crowded](CROWDED), it also removes connections
-    /// that both sides have closed or one side has reset. Returns the number of removed entries.
-    /// Takes about 0.1 µs for each entry of the tables.
+    /// that both sides have closed or one side has reset, and UDP flows that were renewed. Returns the
+    /// number of removed entries. Takes about 0.1 µs for each entry of the tables.
     ///
     /// # Errors
     /// When a table cannot be read or written.
     pub fn sweep(&self) -> Result<usize, LbError> {
-        let timeouts = self.settings.nanoseconds();
-        let flows = sweep(&self.dir, FLOWS, self.settings.size, &timeouts)?;
-        Ok(flows + sweep(&self.dir, HALF_OPEN, MAX_HALF_OPEN, &timeouts)?)
+        let flows = sweep(&self.dir, FLOWS, self.settings.size, &self.settings)?;
+        Ok(flows + sweep(&self.dir, HALF_OPEN, MAX_HALF_OPEN, &self.settings)?)
     }
 
     /// The pause after a sweep that `took` so long. A smaller table is full sooner, so the pause is
@@ -103,8 +107,9 @@ fn sweep(
     dir: &Path,
     name: &'static str,
     size: u32,
-    timeouts: &[u64; CONNECTION_STATES.len()],
+    settings: &FlowSettings,
 ) -> Result<usize, LbError> {
+    let timeouts = settings.nanoseconds();
     let path = dir.join(name);
     let now = kernel::monotonic();
     let idle = |flow: &Flow| now.saturating_sub(flow.seen);
@@ -112,23 +117,39 @@ fn sweep(
         timeouts[connection_state(key.protocol == TCP, flow.state_flags) as usize]
     };
     let (mut entries, mut expired, mut ended) = (0, Vec::new(), Vec::new());
+    let mut renewals = Renewals::new(settings, now);
     visit(&path, name, |key, flow| {
         entries += 1;
         let over = flow.state_flags & state_flags::RESET != 0
             || flow.state_flags & state_flags::BOTH_FIN == state_flags::BOTH_FIN;
         if idle(flow) > limit(key, flow) {
-            expired.push(*key);
-        } else if over && idle(flow) > ENDED_TIMEOUT {
+            return expired.push(*key);
+        }
+        let is_overdue = now.saturating_sub(last_packet(key, flow)) > limit(key, flow);
+        if is_overdue || over && idle(flow) > ENDED_TIMEOUT {
             ended.push(*key);
         }
+        renewals.handle_entry(key, flow, limit(key, flow));
     })?;
-    if entries - expired.len() > size as usize / CROWDED {
+    let due = if entries - expired.len() > size as usize / CROWDED {
         expired.append(&mut ended);
-    }
-    if expired.is_empty() {
+        Vec::new()
+    } else {
+        renewals.due(size)
+    };
+    if expired.is_empty() && due.is_empty() {
         return Ok(0);
     }
     let mut map = open(&path, name)?;
+    if !due.is_empty() {
+        tracing::debug!(table = name, entries = due.len(), "renewing idle UDP flows");
+    }
+    for (key, flow) in due {
+        // A packet may have changed the entry. One that was removed, as for an ended task, stays so.
+        if map.get(&key, 0).is_ok_and(|present| present == flow) {
+            let _ = map.insert(&key, &renewed(&key, &flow, now), BPF_EXIST);
+        }
+    }
     let raw =
         kernel::pinned(&path).map_err(|source| LbError::Path { action: "open", path, source })?;
     let mut swept = 0;

@@ -212,3 +212,32 @@ fn ended_connections_are_removed_from_a_full_table_and_open_ones_stay() {
         assert_eq!(left(), (1_700, 1_700));
     });
 }
+
+#[test]
+fn an_idle_udp_flow_of_a_published_port_is_renewed_until_the_table_is_crowded() {
+    const SECOND: u64 = 1_000_000_000;
+    bench("renew", |bench| {
+        let lb = open(bench, 1_024);
+        let now = u64::try_from(shoal_lb::monotonic_now().as_nanos()).unwrap();
+        let Some(long_ago) = now.checked_sub(200 * SECOND) else { return };
+        let udp = |port| FlowKey { protocol: 17, ..key(port) };
+        let reply = Flow { action: FlowAction::MeshReply as u32, ..flow(now - 61 * SECOND) };
+        for name in ["FLOWS", "HALF_OPEN"] {
+            table(bench, name).insert(&udp(1), &reply, 0).unwrap();
+        }
+        // It was renewed before, and has had no packet for longer than its timeout.
+        let sequence = u32::try_from(long_ago / SECOND).unwrap().max(1);
+        let overdue = Flow { sequence, ..flow((now / SECOND - 5) * SECOND) };
+        let mut flows = table(bench, "FLOWS");
+        flows.insert(&udp(2), &overdue, 0).unwrap();
+        assert_eq!(lb.sweeper().sweep().unwrap(), 0);
+        for name in ["FLOWS", "HALF_OPEN"] {
+            assert!(table(bench, name).get(&udp(1), 0).unwrap().seen > now - 4 * SECOND, "{name}");
+        }
+        assert_eq!(lb.flows().unwrap().published, BTreeMap::new());
+
+        (1_000..1_600).for_each(|port| flows.insert(&key(port), &flow(now), 0).unwrap());
+        assert_eq!(lb.sweeper().sweep().unwrap(), 1);
+        assert!(flows.get(&udp(2), 0).is_err());
+    });
+}
