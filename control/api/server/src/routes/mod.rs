@@ -25,6 +25,7 @@ mod methods;
 mod networks;
 pub(crate) mod nodes;
 mod overlay;
+mod pitfalls;
 mod plugins;
 mod policies;
 mod progress;

@@ -2,7 +2,7 @@
 use super::{
     auth, created, done, labels,
     methods::{get, post},
-    networks, ok, ok_blocking, protection, pull, tasks,
+    networks, ok, ok_blocking, pitfalls, protection, pull, tasks,
 };
 use crate::{
     api_version::ApiVersion,
@@ -87,6 +87,7 @@ async fn create(
     pull::pin(&ctx, version, &mut spec, &headers).await;
     let mut warnings = params::warnings(&unknown, &PARAMETERS);
     warnings.extend(ctx.read(|state| ignored_options(state, &spec))?);
+    warnings.extend(pitfalls::warnings(&spec));
     warnings.extend(ignored_swappiness(&spec, super::system::has_cgroup_v2()));
     warnings.extend(about_other_services(&ctx, &spec, &params)?);
     warnings.extend(ctx.read(|state| ports_left_out(state, &spec))?);
@@ -342,6 +343,7 @@ async fn update(
         warnings = params::warnings(&unknown, &PARAMETERS);
         warnings.extend(pull::keep_digest(&ctx, &reference, &mut spec).await?);
         warnings.extend(ctx.read(|state| ignored_options(state, &spec))?);
+        warnings.extend(pitfalls::warnings(&spec));
         let lacking =
             ctx.read(|state| shoal_decisions::check_fixed_addresses(state, &spec).err())?;
         warnings.extend(lacking.map(|error| format!("{error}: {}", error.remedy())));
