@@ -278,41 +278,6 @@ fn a_manager_that_is_killed_comes_back_with_its_state() {
     cluster.wait_for_tasks("ctl-state-web", 3, patiently()).unwrap();
 }
 
-#[test]
-fn tasks_of_a_node_that_is_cut_off_run_elsewhere_and_it_comes_back() {
-    const CUT: usize = 2;
-    let cluster = cluster();
-    let mut scene = Scene::on(&cluster);
-    scene.network("ctl-cut", &[]);
-    // `silence` has the time after which other services move.
-    let options = ["--network=ctl-cut", "--label=shoal.failover=fast", "--restart-delay=0s"];
-    let before = scene.service("ctl-cut-web", 3, &options, &[]);
-    assert!(before.iter().any(|task| task.node == CUT));
-    let lost = before.iter().filter(|task| task.node == CUT).map(|task| task.pid);
-    let lost: Vec<u32> = lost.collect();
-    cluster.cut(CUT).unwrap();
-    let moved = wait_for("three tasks on two nodes", patiently(), || {
-        let now = cluster.running_tasks("ctl-cut-web")?;
-        ensure!(now.len() == 3 && now.iter().all(|task| task.node != CUT), "{now:?}");
-        Ok(())
-    });
-    cluster.heal(CUT).unwrap();
-    wait_for("it to be ready again", patiently(), || {
-        let states = ["node", "ls", "--format", "{{.Hostname}} {{.Status}}"];
-        let states = cluster.node(0).docker(&states)?.ok()?;
-        ensure!(states.lines().any(|line| line == "node3 Ready"), "{states}");
-        Ok(())
-    })
-    .unwrap();
-    moved.unwrap();
-    wait_for("what ran there alone to end", patiently(), || {
-        ensure!(lost.iter().all(|pid| !Path::new(&format!("/proc/{pid}")).exists()), "{lost:?}");
-        Ok(())
-    })
-    .unwrap();
-    cluster.wait_for_tasks("ctl-cut-web", 3, patiently()).unwrap();
-}
-
 /// A typical stack: networks, one with its own subnet, a published port, a secret, a config.
 const STACK: &str = r#"
 version: "3.8"

@@ -6,7 +6,7 @@ use super::managers::{
 };
 use crate::stale::exceed_allocated_log;
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Clock, Cluster, Node, WEB_IMAGE, metric_sum, patiently, wait_for};
+use shoal_tests::{Clock, Cluster, Node, WEB_IMAGE, patiently, wait_for};
 use std::{
     collections::BTreeSet,
     thread,
@@ -238,51 +238,4 @@ fn a_leader_whose_disk_is_full_costs_a_moment_and_returns_when_there_is_room() {
     writes.check(&cluster);
     assert_eq!(tasks(&cluster), before, "a task was replaced because a disk was full");
     traffic.stop();
-}
-
-/// Waits for eight successful responses in a row, each over a new connection.
-const STEADY: &str = "n=0; while [ $n -lt 8 ]; do \
-     if timeout 1 wget -q -O /dev/null http://mgr-power/; then n=$((n+1)); else n=0; fi; done";
-
-#[test]
-fn tasks_of_a_node_without_power_are_avoided_until_it_answers_again() {
-    let cluster = cluster();
-    let docker = |args: &[&str]| cluster.node(0).docker(args).unwrap().ok().unwrap();
-    docker(&["network", "create", "-d", "overlay", "mgr-power-net"]);
-    let create = |name: &str, rest: &[&str]| {
-        let fixed = ["service", "create", "-d", "--network", "mgr-power-net", "--name", name];
-        docker(&[&fixed[..], rest, &[WEB_IMAGE]].concat());
-    };
-    create("mgr-power", &["--replicas", "4", "--replicas-max-per-node", "1"]);
-    create("mgr-ask", &["--constraint", "node.hostname==node1"]);
-    cluster.wait_for_tasks("mgr-power", 4, patiently()).unwrap();
-    let client = cluster.wait_for_tasks("mgr-ask", 1, patiently()).unwrap().remove(0);
-    let check_unresponsive = |is: f64| {
-        wait_for("the node to be unresponsive or down", patiently(), || {
-            // A node is only noticed as unresponsive while traffic is sent to it. Several responses
-            // in a row may come from other nodes.
-            cluster.exec(&client, STEADY)?.ok()?;
-            let peer = [("peer", "node4")];
-            let seen = metric_sum(&cluster.node(0).metrics()?, "shoal_overlay_peer_silent", &peer)?;
-            ensure!(seen == is, "{seen}");
-            Ok(())
-        })
-    };
-    check_unresponsive(0.0).unwrap();
-    cluster.node(WORKER).power_off().unwrap();
-    let started = Instant::now();
-    let steady = cluster.exec(&client, STEADY).unwrap().ok();
-    eprintln!("steady again {:?} after a node lost its power", started.elapsed());
-    let seen = check_unresponsive(1.0);
-    cluster.node(WORKER).start_daemon().unwrap();
-    steady.unwrap();
-    seen.unwrap();
-    whole(&cluster);
-    check_unresponsive(0.0).unwrap();
-    cluster.wait_for_tasks("mgr-power", 4, patiently()).unwrap();
-    docker(&["service", "rm", "mgr-power", "mgr-ask"]);
-    wait_for("the network to be free", patiently(), || {
-        cluster.node(0).docker(&["network", "rm", "mgr-power-net"])?.ok()
-    })
-    .unwrap();
 }

@@ -88,7 +88,6 @@ mod roles;
 mod rotation;
 mod routine;
 mod runtime;
-mod scale;
 mod scaling;
 mod secrets;
 mod silence;

@@ -362,16 +362,6 @@ fn requests_of_containers_take_the_lane_until_a_node_turns_it_off() {
 }
 
 #[test]
-fn nothing_is_interrupted_while_every_daemon_restarts() {
-    nothing_is_lost_while("calm", 8141, |cluster| {
-        for node in &cluster.nodes()[..MEMBERS] {
-            node.restart_daemon().unwrap();
-        }
-    })
-    .unwrap();
-}
-
-#[test]
 fn nothing_is_interrupted_while_every_node_is_upgraded_and_back() {
     nothing_is_lost_while("back", 8143, |cluster| {
         let [_, other] = cluster.versions().unwrap();

@@ -5,7 +5,9 @@ use crate::fixture::{Scene, Shared, sh, sh_until};
 use anyhow::ensure;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
-use shoal_tests::{Cluster, Node, RunningTask, nslookup, patiently, wait_for, watch, web_image};
+use shoal_tests::{
+    Cluster, Node, RunningTask, metric_sum, nslookup, patiently, wait_for, watch, web_image,
+};
 use std::{
     fs,
     sync::OnceLock,
@@ -61,7 +63,10 @@ fn a_node_that_is_cut_off_leaves_the_names_at_once_and_loses_its_tasks_after_thr
     scene.network("cut", &[]);
     scene.begin("cut-quick", 4, &["--label", "shoal.failover=fast"], &[]);
     scene.begin("cut-probe", 1, &["--network=cut", "--constraint=node.role==manager"], &[]);
-    let before = ids(scene.service("cut-web", 4, &["--network=cut"], &[]));
+    let tasks = scene.service("cut-web", 4, &["--network=cut"], &[]);
+    let network = cluster.network_id("cut").unwrap();
+    let far = tasks.iter().find(|task| task.node == 3).unwrap().address_on(&network).unwrap();
+    let before = ids(tasks);
     let probe = scene.tasks("cut-probe", 1).remove(0);
     scene.tasks("cut-quick", 4);
     let names = |count: usize| {
@@ -75,12 +80,20 @@ fn a_node_that_is_cut_off_leaves_the_names_at_once_and_loses_its_tasks_after_thr
     let began = Instant::now();
     cluster.cut(3).unwrap();
     let unnamed = names(3);
+    let counted = wait_for("the metric of a silent peer", patiently(), || {
+        // A peer is only noticed as silent while traffic is sent to it.
+        cluster.exec(&probe, &format!("timeout 1 ping -i 0.1 {far}"))?;
+        let metrics = cluster.node(0).metrics()?;
+        ensure!(metric_sum(&metrics, "shoal_overlay_peer_silent", &[("peer", "node4")])? == 1.0);
+        Ok(())
+    });
     leaves(&cluster, "cut-quick", 3);
     let (meanwhile, early) = (ids(cluster.running_tasks("cut-web").unwrap()), began.elapsed());
     leaves(&cluster, "cut-web", 3);
     let late = began.elapsed();
     cluster.heal(3).unwrap();
     unnamed.unwrap();
+    counted.unwrap();
     assert_eq!(meanwhile, before, "after {early:?}");
     // The last heartbeat came up to a second before the cut.
     assert!(late > LOST - Duration::from_millis(1_200), "{late:?}");
