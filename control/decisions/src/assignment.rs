@@ -16,7 +16,9 @@ use shoal_model::{
     ServiceOptions, State, TableNetwork, TablePeer, TableService, TableTask, TableTrust, Task,
     TaskState, TaskStatus, TaskTimes, Timestamp, TrustedSubnets, attachments,
     checks::{GROUP_VIPS_OPTION, SECOND_VIPS_OPTION},
-    docker, needs, node_options, stack_in,
+    docker,
+    exits::closed_to_old_nodes,
+    needs, node_options, stack_in,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -145,7 +147,7 @@ pub(crate) fn assigned_task(state: &State, task: &Task) -> AssignedTask {
             ..task.clone()
         },
         service_name: service_name(service, &task.name).to_owned(),
-        service_labels: labels.into_iter().collect(),
+        service_labels: closed_to_old_nodes(labels.into_iter().collect()).into_iter().collect(),
         service_removed: service.is_none(),
         networks: task
             .networks
@@ -448,6 +450,7 @@ pub(crate) fn ports_and_options(
     let networks: Vec<&str> = networks.map(|network| network.name()).collect();
     let mut options = node_options(&service.spec, &networks);
     options.extend(ports.option());
+    options.extend(crate::exits::option(state, service));
     options.extend(stack_networks(state, service).map(|ids| (STACK_NETWORKS_OPTION.into(), ids)));
     if let Some(endpoint) = &service.endpoint {
         options.extend(vips_option(SECOND_VIPS_OPTION, &endpoint.second_vips));

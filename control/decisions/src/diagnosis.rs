@@ -128,6 +128,7 @@ pub fn cluster_status_at(
     for service in state.services.values() {
         let counts = ServiceTaskCounts::of(state, service);
         running_tasks += counts.running;
+        findings.extend(crate::exits::findings(state, service));
         stopped.extend(services::is_stopped(service, counts).then_some(service.id.as_str()));
         findings.extend(services::findings(state, &volumes, service, counts, now, &comparisons));
     }

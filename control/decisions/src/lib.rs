@@ -21,6 +21,7 @@ pub mod copies;
 mod dependencies;
 mod diagnosis;
 mod drains;
+pub mod exits;
 mod filters;
 mod fixed_addresses;
 pub mod floating;

@@ -45,6 +45,8 @@ pub struct Tables {
     /// By id; [`ALL_NODES`] is the section with all nodes.
     networks: BTreeMap<String, NetworkRows>,
     services: BTreeMap<String, ServiceEntry>,
+    /// IDs of the services with an exit. Their rows follow the nodes and the floating IPs.
+    with_exit: BTreeSet<String>,
     tasks: BTreeMap<String, TaskEntry>,
     /// Number of nodes with each reach.
     reaches: BTreeMap<Reach, usize>,

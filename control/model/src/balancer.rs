@@ -110,6 +110,9 @@ pub struct Flow {
     /// The task that was chosen, or that refused.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub backend: Option<FlowEnd>,
+    /// Host name of the node through which it leaves the cluster, if the source's service has an exit.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub exit: Option<String>,
 }
 
 /// One line of the stream of flows.
@@ -360,6 +363,7 @@ mod tests {
             verdict: Verdict::Forwarded,
             reason: None,
             hook: "socket".into(),
+            exit: None,
             protocol: "tcp".into(),
             source: FlowEnd { service: Some("probe".into()), ..FlowEnd::default() },
             destination: FlowEnd { service: Some("web".into()), port: 80, ..FlowEnd::default() },

@@ -110,6 +110,8 @@ pub enum Fault {
     DirectAcrossNat,
     /// A service does not have the fixed address that it requests.
     AddressUnavailable,
+    /// A service's outbound traffic cannot leave through the exit that it names.
+    ExitUnavailable,
     /// A service refers to a network that does not exist.
     NetworkMissing,
     /// A name leads to services of several stacks.

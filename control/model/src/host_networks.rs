@@ -12,12 +12,16 @@ pub struct HostNetworks {
     pub routes: Vec<IpNetwork>,
     /// Its name servers, and those of its daemon.
     pub resolvers: Vec<IpAddr>,
+    /// The first name servers that its containers' queries go to, if they are other hosts. Tasks whose exit
+    /// it is use them too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub upstream: Vec<IpAddr>,
 }
 
 impl HostNetworks {
     /// Whether nothing is known, as of a node of an earlier version.
     pub fn is_empty(&self) -> bool {
-        self.routes.is_empty() && self.resolvers.is_empty()
+        self.routes.is_empty() && self.resolvers.is_empty() && self.upstream.is_empty()
     }
 
     /// The routes, and each resolver as a network of one address.

@@ -28,6 +28,7 @@ pub mod data;
 mod dependency;
 pub mod engines;
 mod error_code;
+pub mod exits;
 mod failure;
 mod failures;
 mod findings;

@@ -78,7 +78,7 @@ pub fn uses_vip(spec: &docker::ServiceSpec) -> bool {
 
 /// Whether its tasks are on the routing mesh: the service publishes ports, or is the canary or in
 /// the group of a service that may, or has a route and no other network on which the HTTP proxy could
-/// reach it.
+/// reach it, or has an exit, which knows its tasks by their addresses there.
 pub fn uses_routing_mesh(spec: &docker::ServiceSpec) -> bool {
     let needs_network = spec.labels.as_ref().is_some_and(|all| all.contains_key(HTTP_HOST_LABEL))
         && cluster_attachments(spec) == 0
@@ -88,6 +88,7 @@ pub fn uses_routing_mesh(spec: &docker::ServiceSpec) -> bool {
         || ServiceOptions::of(spec).canary.is_some()
         || is_in_group
         || needs_network
+        || spec.labels.as_ref().is_some_and(|all| all.contains_key(shoal_labels::EGRESS_VIA))
 }
 
 /// Whether a proxy sees its HTTP requests, because it has mesh ports or a route.

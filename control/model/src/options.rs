@@ -15,6 +15,7 @@ use crate::{
     ALLOW_CLIENTS, ClientPolicy, DENY_CLIENTS, NetAddresses,
     checks::{Checks, GROUP_VIPS_OPTION, SECOND_VIPS_OPTION},
     docker,
+    exits::{EXIT_OPTION, TableExit},
     http::REACHES,
     network_requests::protocol_number,
 };
@@ -206,6 +207,9 @@ pub struct ServiceOptions {
     /// Its ports at single addresses. Only nodes have them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bound: Vec<crate::BoundPorts>,
+    /// The node through which its outbound traffic leaves. Only nodes have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exit: Option<Box<TableExit>>,
     /// Names of its ports.
     pub ports: Vec<PortName>,
     /// Names of its networks. Only nodes have them, and only of services with published ports.
@@ -324,6 +328,8 @@ impl ServiceOptions {
         if let Some(json) = labels.get(GROUP_VIPS_OPTION) {
             options.group_vips = serde_json::from_str(json).unwrap_or_default();
         }
+        // An exit that cannot be read is none, and then nothing leaves.
+        options.exit = labels.get(EXIT_OPTION).and_then(|json| serde_json::from_str(json).ok());
         let bound = labels.get(crate::port_addresses::BOUND_OPTION);
         options.bound = bound.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
         options

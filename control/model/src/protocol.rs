@@ -27,6 +27,8 @@ pub enum ProtocolFeature {
     HostConflicts,
     /// As a node, it measures its round trips to the nodes that the leader names.
     RoundTrips,
+    /// It sends a service's outbound traffic through an exit, and can be one.
+    Exits,
 }
 
 /// The level at which each feature appeared.
@@ -35,6 +37,7 @@ const FEATURES: &[(ProtocolFeature, ProtocolLevel)] = &[
     (ProtocolFeature::ErrorCodes, ProtocolLevel(7)),
     (ProtocolFeature::HostConflicts, ProtocolLevel(7)),
     (ProtocolFeature::RoundTrips, ProtocolLevel(7)),
+    (ProtocolFeature::Exits, ProtocolLevel(7)),
 ];
 
 impl ProtocolLevel {

@@ -8,7 +8,9 @@
 //! 2. [`DestinationMaps::tighten`], after that and before new containers are in `ENDPOINTS`;
 //! 3. [`DestinationMaps::retain`], when ended containers have left `ENDPOINTS`.
 use crate::{
-    LbError, Subnet, kernel,
+    ExitLists, ExitTable, LbError, Subnet,
+    exits::ExitMaps,
+    kernel,
     maps::{NO_EXIST, all, entries, existing_is_fine, failed, missing_is_fine, put, take},
 };
 use aya::{
@@ -34,6 +36,8 @@ pub struct EgressTable {
     pub containers: BTreeMap<u32, Option<EgressPolicy>>,
     /// The services of the node's tasks, and whether each is watched.
     pub watched: BTreeMap<u64, bool>,
+    /// Where the packets of tasks leave.
+    pub exits: ExitTable,
     prefixes: BTreeSet<ClientKey>,
 }
 
@@ -61,6 +65,8 @@ pub struct DestinationLists {
     pub watches: BTreeMap<u64, Watch>,
     /// `SEEN`.
     pub seen: BTreeMap<SeenKey, u64>,
+    /// The maps of exits.
+    pub exits: ExitLists,
 }
 
 /// What the daemon has written.
@@ -68,6 +74,7 @@ struct Written {
     policies: BTreeMap<u32, EgressPolicy>,
     prefixes: BTreeSet<ClientKey>,
     watches: BTreeSet<u64>,
+    exits: ExitLists,
 }
 
 /// Reads all these maps, and writes those of the daemon.
@@ -78,6 +85,7 @@ pub struct DestinationMaps {
     pub resolved: HashMap<MapData, ResolvedKey, Resolved>,
     watches: HashMap<MapData, u64, Watch>,
     seen: HashMap<MapData, SeenKey, u64>,
+    exits: ExitMaps,
     /// `None` at first and after a failed write.
     written: Option<Written>,
 }
@@ -94,6 +102,7 @@ impl DestinationMaps {
             resolved: take(ebpf, RESOLVED)?,
             watches: take(ebpf, WATCHES)?,
             seen: take(ebpf, SEEN)?,
+            exits: ExitMaps::take(ebpf)?,
             written: None,
         })
     }
@@ -103,13 +112,14 @@ impl DestinationMaps {
     /// # Errors
     /// When one cannot be read.
     pub fn read(&self) -> Result<DestinationLists, LbError> {
-        let Written { policies, prefixes, .. } = self.read_own()?;
+        let Written { policies, prefixes, exits, .. } = self.read_own()?;
         Ok(DestinationLists {
             policies,
             prefixes,
             resolved: entries(&self.resolved, RESOLVED)?,
             watches: entries(&self.watches, WATCHES)?,
             seen: entries(&self.seen, SEEN)?,
+            exits,
         })
     }
 
@@ -159,12 +169,29 @@ impl DestinationMaps {
         })
     }
 
-    /// Removes the policies of containers that are gone.
+    /// Writes the exits. Do that with [`DestinationMaps::tighten`]. Returns the tasks whose exit has changed.
+    ///
+    /// # Errors
+    /// When a map cannot be written.
+    pub fn set_exits(&mut self, table: &ExitTable) -> Result<BTreeSet<u64>, LbError> {
+        self.change(|maps, written| maps.exits.write(&mut written.exits, table))
+    }
+
+    /// The exits that are in force.
+    ///
+    /// # Errors
+    /// When the maps cannot be read.
+    pub fn exits(&mut self) -> Result<ExitLists, LbError> {
+        self.change(|_, written| Ok(written.exits.clone()))
+    }
+
+    /// Removes the policies and exits of containers that are gone.
     ///
     /// # Errors
     /// When a map cannot be written.
     pub fn retain(&mut self, table: &EgressTable) -> Result<(), LbError> {
         self.change(|maps, written| {
+            maps.exits.retain(&mut written.exits, &table.exits)?;
             let is_gone = |ifindex: &u32, _: &mut _| !table.containers.contains_key(ifindex);
             let mut gone = written.policies.extract_if(.., is_gone);
             gone.try_for_each(|(ifindex, _)| put(&mut maps.policies, POLICIES, ifindex, None))
@@ -180,6 +207,7 @@ impl DestinationMaps {
         let table = EgressTable { watched: watched.collect(), ..EgressTable::default() };
         self.loosen(&table)?;
         self.tighten(&table)?;
+        self.set_exits(&table.exits)?;
         self.retain(&table)
     }
 
@@ -261,6 +289,7 @@ impl DestinationMaps {
             policies: entries(&self.policies, POLICIES)?,
             prefixes: all(prefixes).map_err(failed("read", PREFIXES))?,
             watches: entries(&self.watches, WATCHES)?.into_keys().collect(),
+            exits: self.exits.read()?,
         })
     }
 }

@@ -31,7 +31,7 @@ const TABLES: [&str; 2] = [HALF_OPEN, FLOWS];
 const MIN_FLOWS: u32 = 1_024;
 /// Largest table: with keys and the kernel's overhead, about 2.5 GiB.
 const MAX_MAX_FLOWS: u32 = 1 << 24;
-const TCP: u8 = 6;
+pub(crate) const TCP: u8 = 6;
 const UDP: u8 = 17;
 const SECOND: u64 = 1_000_000_000;
 

@@ -14,6 +14,7 @@ use aya::{
     programs::{Program, ProgramError},
 };
 use parking_lot::Mutex;
+use shoal_maps::exit_program;
 use std::{collections::BTreeSet, num::NonZero, thread};
 
 /// Programs that are attached, with the programs that they reach by tail calls.
@@ -33,18 +34,21 @@ pub enum ProgramGroup {
     Control,
     /// For interfaces without link headers, such as a VPN's.
     BareLinks,
+    /// For outbound traffic through another node. Without them, that traffic is dropped.
+    Exits,
 }
 
-/// Only a tail call reaches it. It is pinned like an attached program, to show that its group is loaded.
+/// Only tail calls reach these. They are pinned like attached programs, to show that their groups are loaded.
 const BARE_LINK: &str = "bare_link";
+const TO_EXIT: &str = "to_exit";
 
 pub(crate) type Groups = BTreeSet<ProgramGroup>;
 
-/// A program's index in `PROGRAMS`, and its name.
+/// A program's index in its group's program array, and its name.
 type TailCall = (u32, &'static str);
 
 impl ProgramGroup {
-    const ALL: [ProgramGroup; 7] = [
+    const ALL: [ProgramGroup; 8] = [
         Self::Shared,
         Self::Host,
         Self::Containers,
@@ -52,6 +56,7 @@ impl ProgramGroup {
         Self::Direct,
         Self::Control,
         Self::BareLinks,
+        Self::Exits,
     ];
 
     /// The group of a program that can be attached.
@@ -73,6 +78,7 @@ impl ProgramGroup {
             Self::Direct => vec![FROM_NODE, TO_NODE],
             Self::Control => vec![FROM_CONTROL],
             Self::BareLinks => vec![BARE_LINK],
+            Self::Exits => vec![TO_EXIT],
         }
     }
 
@@ -96,6 +102,7 @@ impl ProgramGroup {
                 &[(shoal_maps::TO_PLAIN, "to_plain"), (shoal_maps::FROM_PLAIN, FROM_PLAIN)]
             }
             Self::BareLinks => &[(shoal_maps::BARE_LINK, BARE_LINK)],
+            Self::Exits => &exit_program::ALL,
             Self::Direct | Self::Control => &[],
         }
     }
@@ -103,15 +110,15 @@ impl ProgramGroup {
     /// Points the group's tail calls at its newly loaded programs. This also affects attached
     /// programs.
     pub(crate) fn set_tail_calls(self, ebpf: &mut Ebpf) -> Result<(), LbError> {
+        let array = if self == Self::Exits { "EXIT_PROGRAMS" } else { "PROGRAMS" };
         for &(index, name) in self.tail_called() {
             let refused = |e| LbError::Program { program: name, source: Box::new(e) };
             let program = program(ebpf, name)?.fd().and_then(|fd| Ok(fd.try_clone()?));
             let program = program.map_err(refused)?;
-            let map = ebpf.map_mut("PROGRAMS");
-            let map = map.ok_or(LbError::Missing { kind: "map", name: "PROGRAMS" })?;
+            let map = ebpf.map_mut(array).ok_or(LbError::Missing { kind: "map", name: array })?;
             ProgramArray::try_from(map)
                 .and_then(|mut programs| programs.set(index, &program, 0))
-                .map_err(maps::failed("write", "PROGRAMS"))?;
+                .map_err(maps::failed("write", array))?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ mod verdicts;
 mod waiting;
 
 pub use attachments::{Post, Role, Survey};
-pub use destinations::Seen;
+pub use destinations::{EndedFlow, Seen};
 pub use loading::{LoadedGroup, PlannedGroup};
 pub use verdicts::verdict_of;
 pub use waiting::Wakes;

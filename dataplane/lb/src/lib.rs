@@ -27,6 +27,7 @@ mod destinations;
 mod direct;
 mod error;
 mod events;
+mod exits;
 mod filter;
 mod firewall;
 mod flows;
@@ -76,6 +77,7 @@ pub use destinations::{DestinationLists, DestinationMaps, EgressTable};
 pub use direct::{DirectTable, Hop};
 pub use error::{LbError, TableError};
 pub use events::{Event, EventSource, Events, monotonic_now};
+pub use exits::{ExitLists, ExitTable};
 pub use firewall::{has_kill_switch, probe_firewall};
 pub use flows::{
     FlowKind, FlowSettings, FlowSweeper, FlowTimeout, FlowUsage, TrackedFlow, parse_flows,
@@ -86,7 +88,7 @@ pub use host::{Hook, HostProbe, Problem, cgroup_root, check_host, probe_host, pr
 pub use ids::service_hashes;
 pub use incremental::incremental;
 pub use lb::{
-    Lb, LbConfig, LoadedGroup, PlannedGroup, Post, Role, Seen, Survey, Wakes, verdict_of,
+    EndedFlow, Lb, LbConfig, LoadedGroup, PlannedGroup, Post, Role, Seen, Survey, Wakes, verdict_of,
 };
 pub use loopback::attach_to_loopback;
 pub use maps::Maps;
@@ -109,9 +111,9 @@ pub use task_indexes::TaskIndexes;
 pub use xdp::{XdpPlace, XdpUplink};
 
 pub use shoal_maps::{
-    Address, AnswerKey, BackendStats, CONTROL_PORT, DROP_REASONS, EgressPolicy, Ejection,
-    EventHook, EventVerdict, HANDSHAKE_FIRST, HOST_VETH_MACS, INTERNAL, MAX_HOST_PORTS,
-    MAX_HTTP_PORTS, MAX_WATCHED_NAMES, RESPONSE_FIRST_US, Reach, ResponseKey, ResponseStats,
-    SeenKey, SeenKind, TcpSide, TcpStats, Traffic, Watch, firewall as firewall_tags, id,
-    plain as plain_packets, port_address, relay_stand_in,
+    Address, AnswerKey, BackendStats, CONTROL_PORT, DROP_REASONS, EgressPolicy, Ejection, Endpoint,
+    EventHook, EventVerdict, Exit, ExitCaller, HANDSHAKE_FIRST, HOST_VETH_MACS, INTERNAL,
+    MAX_HOST_PORTS, MAX_HTTP_PORTS, MAX_WATCHED_NAMES, RESPONSE_FIRST_US, Reach, ResponseKey,
+    ResponseStats, SeenKey, SeenKind, TcpSide, TcpStats, Traffic, Watch, exit_way,
+    firewall as firewall_tags, id, plain as plain_packets, port_address, relay_stand_in,
 };

@@ -34,6 +34,7 @@ use shoal_maps::{
     Watch,
 };
 use shoal_maps::{Exchanges, MAX_EXCHANGES, MAX_RESPONSES, ResponseKey, ResponseStats};
+use shoal_maps::{Exit, ExitCaller, MAX_EXIT_CALLERS, MAX_EXIT_PREFIXES, exit_program};
 use shoal_maps::{
     FLOATING, FloatingAddresses, MAX_MACS, MAX_SEGMENTS, MacKey, Member, MemberKey, Segment,
     SegmentSubnet, Station,
@@ -60,7 +61,7 @@ const fn shape<K, V>(name: &'static str, entries: u32) -> Shape {
 }
 
 /// Every pinned map, with the types and bounds of `shoal-maps`.
-pub(crate) const SHAPES: [Shape; 75] = [
+pub(crate) const SHAPES: [Shape; 79] = [
     shape::<u32, NodeConfig>("CONFIG", 1),
     shape::<u32, u32>("CONTROL_VETH", 1),
     shape::<Address, Endpoint>("ENDPOINTS", MAX_ENDPOINTS),
@@ -127,6 +128,10 @@ pub(crate) const SHAPES: [Shape; 75] = [
     shape::<ResolvedKey, Resolved>("RESOLVED", MAX_RESOLVED),
     shape::<u64, Watch>("WATCHES", MAX_CALLERS),
     shape::<SeenKey, u64>("SEEN", MAX_SEEN),
+    shape::<u64, Exit>("EXITS", MAX_CALLERS),
+    shape::<u32, ExitCaller>("EXIT_CALLERS", MAX_EXIT_CALLERS),
+    shape::<ClientKey, u32>("EXIT_PREFIXES", MAX_EXIT_PREFIXES),
+    shape::<u32, u32>("EXIT_PROGRAMS", exit_program::COUNT),
     shape::<u32, u64>("HTTP_FILTER", HTTP_FILTER_WORDS),
     shape::<HttpPortKey, Address>("HTTP_PORTS", MAX_HTTP_PORTS),
     shape::<u64, u32>("LISTENERS", MAX_CALLERS),

@@ -51,10 +51,12 @@ pub enum DropReason {
     NotAllowed = 19,
     /// Not an error: a SYN or its refusal, while the connection waits for a backend.
     Waiting = 20,
+    /// To an address outside the cluster, from a task whose exit is missing or cannot be used.
+    NoExit = 21,
 }
 
 /// Every reason with its label in metrics.
-pub const DROP_REASONS: [(DropReason, &str); 21] = [
+pub const DROP_REASONS: [(DropReason, &str); 22] = [
     (DropReason::Malformed, "malformed"),
     (DropReason::NotIp, "not_ip"),
     (DropReason::SpoofedSource, "spoofed_source"),
@@ -76,4 +78,5 @@ pub const DROP_REASONS: [(DropReason, &str); 21] = [
     (DropReason::MulticastRate, "multicast_rate"),
     (DropReason::NotAllowed, "not_allowed"),
     (DropReason::Waiting, "waiting"),
+    (DropReason::NoExit, "no_exit"),
 ];

@@ -36,6 +36,11 @@ pub const PROXY: u32 = 4;
 /// Flag in [`crate::Endpoint::flags`]: the HTTP proxies may open TCP connections to this address, although
 /// they are not on its network.
 pub const ROUTED: u32 = 8;
+/// In place of [`OUTBOUND`] for a task with an exit. After a downgrade, the programs of 0.6.0 run with these
+/// maps before their daemon has written its policies. They do not know this flag, so they let nothing out.
+pub const OUTBOUND_WITH_EXIT: u32 = 16;
+/// Either of those flags.
+pub const ANY_OUTBOUND: u32 = OUTBOUND | OUTBOUND_WITH_EXIT;
 
 /// [`crate::Flow::task`] of connections from the host's own processes to published ports. Task ids
 /// are hashes, which have this value with a probability of one in 2^64.

@@ -43,9 +43,11 @@ pub enum FlowAction {
     /// and the source port to `port`. Applies from the SYN with number `sequence` on.
     Retried = 6,
     /// Container to outside: rewrite the source to `address` and `port`, leave by the interface
-    /// with index `ingress_task`.
+    /// with index `ingress_task`. If that is [`crate::THROUGH_EXIT`], another node does so, and the
+    /// flow has no entry for its replies here.
     Masquerade = 7,
-    /// Outside to a container, in reply: rewrite the destination to `address` and `port`.
+    /// Outside to a container, in reply: rewrite the destination to `address` and `port`. If this node
+    /// is the exit of another node's task, `ingress_task` is that task's key.
     Unmasquerade = 8,
 }
 
@@ -77,7 +79,8 @@ pub struct Flow {
     pub state_flags: u8,
     /// For [`FlowAction::Retried`]: sequence number of the SYN. In `HALF_OPEN`: sequence number of
     /// the backend's answer, which the client must acknowledge. For [`FlowAction::Masquerade`]: 1
-    /// until the host's firewall has let one of its packets out.
+    /// until the host's firewall has let one of its packets out, or the [`crate::Exit::node_word`] of
+    /// its exit.
     pub sequence: u32,
 }
 

@@ -24,6 +24,7 @@ mod drop;
 mod egress;
 mod event;
 mod exchange;
+mod exits;
 pub mod firewall;
 mod flow;
 mod hash;
@@ -67,17 +68,21 @@ pub use destinations::{
 };
 pub use drop::{DROP_REASONS, DropReason, MAX_DROP_REASONS};
 pub use egress::{
-    ASK_FIREWALL, ASK_FIREWALL_EGRESS, EgressInterface, EgressInterfaceKey, GATEWAY, HAS_IPSEC,
-    HOST_ROUTE, HOST_TASK, HOST_VETH_MACS, INTERNAL, IPSEC, LOCAL_ROUTE, LOOPBACK_IFINDEX,
-    MAX_EGRESS_INTERFACES, MAX_ROUTES, MAX_SOURCES, Masquerade, NO_LINK_LOCAL, OUTBOUND, PROXY,
-    ROUTED, is_masqueraded_by_address, source_key, stub_bit, stub_index, subnet_id,
-    substitute_address,
+    ANY_OUTBOUND, ASK_FIREWALL, ASK_FIREWALL_EGRESS, EgressInterface, EgressInterfaceKey, GATEWAY,
+    HAS_IPSEC, HOST_ROUTE, HOST_TASK, HOST_VETH_MACS, INTERNAL, IPSEC, LOCAL_ROUTE,
+    LOOPBACK_IFINDEX, MAX_EGRESS_INTERFACES, MAX_ROUTES, MAX_SOURCES, Masquerade, NO_LINK_LOCAL,
+    OUTBOUND, OUTBOUND_WITH_EXIT, PROXY, ROUTED, is_masqueraded_by_address, source_key, stub_bit,
+    stub_index, subnet_id, substitute_address,
 };
 pub use event::{
     EVENT_BURST, EVENT_COST, EVENT_HEADERS, EVENTS_BYTES, EventAllowance, EventHeader, EventHook,
     EventSettings, EventVerdict, PacketEvent, SocketEvent,
 };
 pub use exchange::{Exchange, Exchanges, HAS_DATA, MAX_EXCHANGES, Observed, exchange_hash, stage};
+pub use exits::{
+    ALL_DESTINATIONS, Exit, ExitCaller, FROM_EXIT_VNI, MAX_EXIT_CALLERS, MAX_EXIT_PREFIXES,
+    MAX_PREFIXES_OF_EXIT, THROUGH_EXIT, exit_program, exit_way,
+};
 pub use flow::{
     Flow, FlowAction, FlowKey, FragmentPorts, UdpForward, UdpForwardKey, UdpReverse, UdpReverseKey,
     reverse_key,
@@ -408,6 +413,8 @@ mod pod {
         AllowedKey,
         BanEnd,
         EgressPolicy,
+        Exit,
+        ExitCaller,
         ResolvedKey,
         Resolved,
         AnswerKey,

@@ -16,8 +16,8 @@ use shoal_maps::{
     EgressInterface, EgressInterfaceKey, EjectedKey, Ejection, Endpoint, FIRST_HOST_PORT, Flow,
     FlowKey, GATEWAY, HOST_ROUTE, IngressTask, MAX_BACKENDS, MAX_SUBSETS, Masquerade, NodeConfig,
     OUTBOUND, PortKey, PortSubset, PortTasks, PortTasksKey, PublishedPort, SUBSET_RANGE, Traffic,
-    Vip, attempt_index, backend_seal, caller_cache_index, connection_state, port_address,
-    source_key, stub_bit, stub_index, subnet_id, vip_filter_bit,
+    Vip, attempt_index, backend_seal, caller_cache_index, connection_state, exit_program,
+    port_address, source_key, stub_bit, stub_index, subnet_id, vip_filter_bit,
 };
 
 use crate::{Frame, Lease, system};
@@ -78,17 +78,7 @@ impl Tables {
     pub fn program(&mut self, name: &str) -> &mut SchedClassifier {
         let reached = TAIL_CALLED.into_iter().filter(|(.., of)| of.is_empty() || *of == name);
         for (index, tail_called, _) in reached {
-            let program = self.object.classifier(tail_called);
-            if program.fd().is_ok() {
-                continue;
-            }
-            shoal_common::without_signals(|| program.load())
-                .unwrap_or_else(|error| panic!("{tail_called}: {error}"));
-            let program = program.fd().and_then(|fd| Ok(fd.try_clone()?)).expect("loaded");
-            let map = self.object.map_mut("PROGRAMS").expect("a map");
-            ProgramArray::try_from(map)
-                .and_then(|mut map| map.set(index, &program, 0))
-                .expect("PROGRAMS");
+            self.load_into("PROGRAMS", index, tail_called);
         }
         let program = self.object.classifier(name);
         if program.fd().is_err() {
@@ -96,6 +86,25 @@ impl Tables {
                 .unwrap_or_else(|error| panic!("{name}: {error}"));
         }
         program
+    }
+
+    /// Loads the programs for traffic through an exit.
+    pub fn load_exit_programs(&mut self) {
+        for (index, name) in exit_program::ALL {
+            self.load_into("EXIT_PROGRAMS", index, name);
+        }
+    }
+
+    fn load_into(&mut self, array: &str, index: u32, name: &str) {
+        let program = self.object.classifier(name);
+        if program.fd().is_ok() {
+            return;
+        }
+        shoal_common::without_signals(|| program.load())
+            .unwrap_or_else(|error| panic!("{name}: {error}"));
+        let program = program.fd().and_then(|fd| Ok(fd.try_clone()?)).expect("loaded");
+        let map = self.object.map_mut(array).expect("a map");
+        ProgramArray::try_from(map).and_then(|mut map| map.set(index, &program, 0)).expect(array);
     }
 
     /// A hash map by name.

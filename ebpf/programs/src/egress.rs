@@ -4,6 +4,8 @@
 //! packet of a container, to nothing on its network, and not sent to the host by `no_endpoint`
 //!   destination in its own subnet ─> drop; all networks of the container internal ─> drop
 //!   a new flow that the list of its service lacks ─> drop, see `destinations`
+//!   its service has an exit for the destination ─ another node ─> see `exits`
+//!                                               ─ none that works ─> rejected
 //!   its gateway ─> the destination becomes an address of the host, then as below
 //!   an address of the host ─ published port ─> received on the uplink
 //!                          ─ else ─> through the host veth, to the host's own stack
@@ -13,14 +15,15 @@
 //! ```
 use aya_ebpf::{bindings::TC_ACT_UNSPEC, programs::TcContext};
 use shoal_maps::{
-    Address, BARE_LINK, DropReason, EGRESS, Endpoint, EventHook, Flow, FlowAction, HOST_ROUTE,
-    HOST_TASK, Masquerade, NO_ENDPOINT, OUTBOUND, state_flags,
+    ANY_OUTBOUND, Address, AnswerKind, BARE_LINK, DropReason, EGRESS, Endpoint, EventHook,
+    EventVerdict, Flow, FlowAction, HOST_ROUTE, HOST_TASK, Masquerade, NO_ENDPOINT, THROUGH_EXIT,
+    exit_program, exit_way, state_flags,
 };
 
 use crate::{
     Refusal, by_address,
     counters::{self, Direction},
-    deliver, destinations, egress_firewall, events,
+    deliver, destinations, egress_firewall, events, exits,
     flows::{self, Entry},
     fragments, host, icmp, link_mtu,
     maps::{MASQUERADE, found},
@@ -34,6 +37,37 @@ use crate::{
 
 /// Offset of an echo's identifier (RFC 792, RFC 4443).
 const IDENTIFIER: u32 = 4;
+
+/// Where a packet that is to leave comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin {
+    /// A container of this node.
+    Container,
+    /// The task with this key on another node, whose exit this node is.
+    Caller(u32),
+}
+
+impl Origin {
+    /// Answers a packet, which must be unchanged.
+    #[inline(always)]
+    pub(crate) fn answer(self, packet: &Packet<'_>, kind: AnswerKind, number: u32) -> Refusal {
+        match self {
+            Origin::Container => tail_calls::answer(packet, kind, number),
+            Origin::Caller(_) => tail_calls::answer_caller(packet, kind, number),
+        }
+    }
+}
+
+/// Where it goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Target {
+    /// To an address of this host.
+    Host,
+    /// To its subnet's gateway, which stands for this host.
+    Gateway,
+    /// To another host.
+    Outside,
+}
 
 /// Program `from_link`: packets on the host veth, and on interfaces without link headers.
 #[inline(always)]
@@ -86,7 +120,7 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
 /// outside may have the same address, since a subnet is hidden only from the containers on it.
 #[inline(always)]
 pub(crate) fn to_other_network(packet: &Packet<'_>, sender: &Endpoint) -> Refusal {
-    if sender.flags & OUTBOUND == 0 || route::place(packet) == Place::Subnet {
+    if sender.flags & ANY_OUTBOUND == 0 || route::place(packet) == Place::Subnet {
         return DropReason::OtherNetwork.into();
     }
     tail_calls::tail_call(packet, NO_ENDPOINT)
@@ -109,6 +143,14 @@ fn send_out(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<i32, Refusal> 
             events::dropped(packet.context(), EventHook::Container, reason);
             (DropReason::Internal as u32, reason)
         }
+        // A reset ends `connect()` at once. Linux ignores an ICMP error that arrives during the call.
+        Err(Refusal::Drop(reason @ DropReason::NoExit)) if !packet.later => {
+            events::dropped(packet.context(), EventHook::Container, reason);
+            if packet.protocol == TCP {
+                return Err(tail_calls::reset(packet, reason));
+            }
+            (reason as u32, reason)
+        }
         Err(refusal) => return Err(refusal),
     };
     let answered = unreachable::answer(packet, sender, error);
@@ -129,30 +171,82 @@ fn masquerade_new(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<Option<i
     if place == Place::Subnet {
         return Err(DropReason::NoEndpoint.into());
     }
-    if sender.flags & OUTBOUND == 0 {
+    if sender.flags & ANY_OUTBOUND == 0 {
         return Err(DropReason::Internal.into());
     }
-    let to_host = is_local || place == Place::Gateway;
+    let target = match place {
+        Place::Gateway => Target::Gateway,
+        _ if is_local => Target::Host,
+        _ => Target::Outside,
+    };
+    let to_host = target != Target::Outside;
     if !packet.has_ports() && (to_host || !by_address::applies(packet)) {
-        if packet.fragment {
-            return Err(DropReason::Fragment.into());
-        }
-        let Some(identifier) = ping::identifier(packet, ping::Echo::Request)? else {
-            return Err(DropReason::Unroutable.into());
-        };
-        packet.source_port = identifier;
+        read_identifier(packet)?;
     }
+    let way = if to_host { exits::DIRECT } else { exits::way(packet, sender) };
     let known = Entry::of(packet)?.find().filter(|flow| is_masqueraded(flow, sender));
-    if known.is_none() || packet.opens() {
+    let is_new = known.is_none() || packet.opens();
+    if is_new && (way == exits::DIRECT || !exits::is_from_name_server(packet, sender)) {
         destinations::check(packet, sender, to_host)?;
     }
+    if way != exits::DIRECT {
+        take_exit(packet, sender, way, is_new)?;
+    }
+    let known = known.filter(|flow| flow.ingress_task != THROUGH_EXIT);
+    leave(packet, sender, known, target, Origin::Container)
+}
+
+/// Makes the identifier of an echo request its source port. Refuses any other packet.
+#[inline(always)]
+pub(crate) fn read_identifier(packet: &mut Packet<'_>) -> Result<(), Refusal> {
+    if packet.fragment {
+        return Err(DropReason::Fragment.into());
+    }
+    let Some(identifier) = ping::identifier(packet, ping::Echo::Request)? else {
+        return Err(DropReason::Unroutable.into());
+    };
+    packet.source_port = identifier;
+    Ok(())
+}
+
+/// Returns `Ok` only if this node is the packet's exit. `way` is an [`exit_way`].
+#[inline(always)]
+fn take_exit(
+    packet: &Packet<'_>,
+    sender: &Endpoint,
+    way: u32,
+    is_new: bool,
+) -> Result<(), Refusal> {
+    if way == exit_way::CLOSED || way == exit_way::SILENT && is_new {
+        return Err(DropReason::NoExit.into());
+    }
+    // A policy has reported the flow already.
+    if is_new && !destinations::has_policy(&sender.ifindex) {
+        events::packet(packet, EventHook::Container, EventVerdict::Forwarded, 0);
+    }
+    if way == exit_way::HERE {
+        return Ok(());
+    }
+    Err(exits::tail_call(packet, exit_program::TO_EXIT))
+}
+
+/// Masquerades and sends a packet that may leave. `known` is its flow. Returns `None` if its time to live
+/// is over.
+#[inline(always)]
+pub(crate) fn leave(
+    packet: &mut Packet<'_>,
+    sender: &Endpoint,
+    known: Option<&Flow>,
+    target: Target,
+    origin: Origin,
+) -> Result<Option<i32>, Refusal> {
     let (called, route) = (packet.destination, Route::current()?);
     route.by_sender = known.map_or(0, |flow| flow.established.into());
     route.asks_firewall = 0;
-    let ifindex = if to_host {
-        exit_to_host(packet, route, place == Place::Gateway)?
+    let ifindex = if target != Target::Outside {
+        exit_to_host(packet, route, target == Target::Gateway)?
     } else {
-        let ifindex = exit_by_route(packet, route, known)?;
+        let ifindex = exit_by_route(packet, route, known, origin)?;
         if rewrite::time_to_live(packet)? <= 1 {
             return Ok(None);
         }
@@ -182,12 +276,12 @@ fn masquerade_new(packet: &mut Packet<'_>, sender: &Endpoint) -> Result<Option<i
             }
             flow.port
         }
-        _ if by_address::applies(packet) => add_flow(packet, &called, route, ifindex, 0),
+        _ if by_address::applies(packet) => add_flow(packet, &called, route, ifindex, 0, origin),
         _ => {
             let known = known.map_or(0, |flow| u16::from_be_bytes(flow.port)).into();
             match masquerade_ports::for_container(packet, &route.source, sender, known) {
                 0 => return Err(DropReason::NoPort.into()),
-                port => add_flow(packet, &called, route, ifindex, port),
+                port => add_flow(packet, &called, route, ifindex, port, origin),
             }
         }
     };
@@ -207,11 +301,14 @@ fn add_flow(
     route: &Route,
     ifindex: u32,
     port: u32,
+    origin: Origin,
 ) -> [u8; 2] {
     let port = (port as u16).to_be_bytes();
     let Some(entry) = flows::scratch() else { return port };
-    let is_translated = *called != packet.destination;
-    if is_translated {
+    if let Origin::Caller(key) = origin {
+        entry.flow.ingress_task = key;
+        entry.put();
+    } else if *called != packet.destination {
         entry.flow.node = *called;
         entry.put();
         entry.flow.node = packet.destination;
@@ -263,6 +360,7 @@ fn exit_by_route(
     packet: &Packet<'_>,
     route: &mut Route,
     known: Option<&Flow>,
+    origin: Origin,
 ) -> Result<u32, Refusal> {
     if !is_forwarded(&packet.destination) || route::needs_ipsec(&packet.destination) {
         return Err(DropReason::Unroutable.into());
@@ -271,19 +369,27 @@ fn exit_by_route(
     match known {
         Some(flow) if packet.protocol == TCP && !packet.opens() => {
             if !route::is_local(&flow.address) {
-                return Err(tail_calls::reset(packet, DropReason::NoFlow));
+                return Err(origin.answer(packet, AnswerKind::Reset, DropReason::NoFlow as u32));
             }
             route.source = flow.address;
+        }
+        _ if route.fixed_source != Address::NONE => {
+            // The floating IP has not arrived yet, or has left.
+            if !route::is_local(&route.fixed_source) || route.fixed_source.is_v4() == packet.v6 {
+                return Err(DropReason::NoExit.into());
+            }
+            route.source = route.fixed_source;
+            route.by_sender = 0;
         }
         _ => route.choose_source(packet)?,
     }
     // Only the interface limits a packet that the routers on its way may fragment.
     let size = if too_big::may_be_fragmented(packet) { ANY_SIZE } else { too_big::size(packet) };
     match route.follow(packet, size)? {
-        Found::TooBig(mtu) => Err(tail_calls::too_big(packet, mtu)),
+        Found::TooBig(mtu) => Err(origin.answer(packet, AnswerKind::TooBig, mtu)),
         Found::Interface(ifindex) if route::leads_out(ifindex, packet.v6) => {
             if let Some(mtu) = link_mtu::exceeded(packet, ifindex)? {
-                return Err(tail_calls::too_big(packet, mtu));
+                return Err(origin.answer(packet, AnswerKind::TooBig, mtu));
             }
             link_mtu::clamp(packet, ifindex)?;
             Ok(ifindex)
@@ -391,6 +497,7 @@ pub(crate) fn answer(
     let (address, port) = (flow.address, flow.port);
     let receiver = match found!(ENDPOINTS, &address) {
         Some(receiver) if receiver.task == flow.task && receiver.ifindex != 0 => receiver,
+        _ if flow.ingress_task != 0 => return Err(exits::take_reply(packet)),
         _ => return Ok(None),
     };
     vlan::untag(packet)?;
@@ -418,6 +525,7 @@ pub(crate) fn error(
         Some(receiver) if receiver.task == flow.task && receiver.ifindex != 0 => Some(receiver),
         // See `to_link`.
         _ if flow.task == HOST_TASK && flow.node == Address::NONE => None,
+        _ if flow.ingress_task != 0 => return Err(exits::take_reply(packet)),
         _ => return Err(Refusal::Pass),
     };
     vlan::untag(packet)?;
@@ -426,7 +534,7 @@ pub(crate) fn error(
 }
 
 #[inline(always)]
-fn translate(
+pub(crate) fn translate(
     packet: &mut Packet<'_>,
     end: End,
     address: &Address,

@@ -19,6 +19,7 @@
 //! | tail calls for frames that are switched or flooded | `segment`, `flood`, `group` | [`mod@segment`], [`mod@flood`] |
 //! | tail call from `from_overlay` | `mesh` | [`overlay`] |
 //! | tail call from `no_endpoint` | `egress` | [`egress`] |
+//! | tail calls for traffic through an exit | `to_exit`, `at_exit`, `exit_reply`, `to_caller`, `from_exit` | [`exits`] |
 //!
 //! Each packet program is a function from a packet to an action or a [`Refusal`]. Only [`verdict`]
 //! translates a refusal into the kernel's verdict.
@@ -45,6 +46,7 @@ mod egress_firewall;
 mod errors;
 mod events;
 mod exchanges;
+mod exits;
 mod firewall;
 mod floating;
 mod flood;
@@ -195,6 +197,36 @@ pub fn icmp_uplink(ctx: TcContext) -> i32 {
 #[classifier]
 pub fn egress(ctx: TcContext) -> i32 {
     verdict(&ctx, EventHook::Container, egress::handle(&ctx))
+}
+
+/// Packets from containers whose exit is another node.
+#[classifier]
+pub fn to_exit(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Container, exits::at_caller::to_exit(&ctx))
+}
+
+/// Packets of other nodes' tasks that leave the cluster here.
+#[classifier]
+pub fn at_exit(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Overlay, exits::at_exit::from_caller(&ctx))
+}
+
+/// Replies from outside to those packets.
+#[classifier]
+pub fn exit_reply(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Uplink, exits::at_exit::from_outside(&ctx))
+}
+
+/// Packets that an exit returns to a task's node.
+#[classifier]
+pub fn to_caller(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Uplink, exits::at_exit::to_caller(&ctx))
+}
+
+/// Those packets on the task's node.
+#[classifier]
+pub fn from_exit(ctx: TcContext) -> i32 {
+    verdict(&ctx, EventHook::Overlay, exits::at_caller::from_exit(&ctx))
 }
 
 /// Packets from outside on the host's other interfaces.

@@ -9,7 +9,7 @@ use shoal_maps::{
 };
 
 use crate::{
-    Refusal, clients, control, deliver, egress, exchanges,
+    Refusal, clients, control, deliver, egress, exchanges, exits,
     flows::{self, Entry},
     fragments,
     geneve::{self, Inner},
@@ -112,6 +112,7 @@ pub(crate) fn from_mesh(ctx: &TcContext) -> Result<i32, Refusal> {
         }
         vni => Inner { vni: vni as u32, base: ETHERNET },
     };
+    exits::take_from_node(&packet, vni, base)?;
     let node = packet.source;
     packet.read_ip(base)?;
     let packet = &mut packet;
@@ -136,7 +137,7 @@ pub(crate) fn from_mesh(ctx: &TcContext) -> Result<i32, Refusal> {
 
 /// Removes the headers of Geneve. A plain packet has none.
 #[inline(always)]
-fn unwrap(packet: &mut Packet<'_>) -> Result<(), Refusal> {
+pub(crate) fn unwrap(packet: &mut Packet<'_>) -> Result<(), Refusal> {
     if packet.base == ETHERNET { Ok(()) } else { geneve::decapsulate(packet) }
 }
 

@@ -34,7 +34,12 @@ const TTL: u8 = 64;
 #[inline(always)]
 pub(crate) fn answer(packet: &mut Packet<'_>, reason: u32) -> Result<(), Refusal> {
     const NO_BACKEND: u32 = DropReason::NoBackend as u32;
-    let reason = if reason == NO_BACKEND { DropReason::NoBackend } else { DropReason::NoFlow };
+    const NO_EXIT: u32 = DropReason::NoExit as u32;
+    let reason = match reason {
+        NO_BACKEND => DropReason::NoBackend,
+        NO_EXIT => DropReason::NoExit,
+        _ => DropReason::NoFlow,
+    };
     if packet.protocol != TCP || packet.later || !packet.ports || packet.flags & TCP_RST != 0 {
         return Err(reason.into());
     }

@@ -63,6 +63,8 @@ struct NextHop {
 pub(crate) struct Route {
     /// The source address with which the packet leaves.
     pub(crate) source: Address,
+    /// The source address that the packet's exit prescribes, or none.
+    pub(crate) fixed_source: Address,
     /// 1 if a rule selects the route by the container's own address.
     pub(crate) by_sender: u64,
     query: Query,

@@ -1,14 +1,16 @@
 //! Tail calls to other programs. Rare or large code paths are separate programs, each with its own
 //! stack. The verifier checks each by itself. The called program parses the packet again.
 use aya_ebpf::programs::TcContext;
-use shoal_maps::{ANSWER, AnswerKind, DropReason, waiting::OUTSIDE_WAIT_SECONDS};
+use shoal_maps::{ANSWER, AnswerKind, DropReason, exit_program, waiting::OUTSIDE_WAIT_SECONDS};
 
-use crate::{Refusal, deliver, maps::PROGRAMS, packet::Packet, reset, too_big, waiting};
+use crate::{Refusal, deliver, exits, maps::PROGRAMS, packet::Packet, reset, too_big, waiting};
 
 /// Added to an [`AnswerKind`] if the packet has arrived at an uplink with Ethernet headers.
 const AT_ETHERNET_UPLINK: u32 = 1 << 8;
 /// Added to an [`AnswerKind`] if the packet is a published port's reply as it would leave the node.
 const LEAVING_REPLY: u32 = 1 << 9;
+/// Added to an [`AnswerKind`] if this node is the exit of the packet's sender.
+const FROM_CALLER: u32 = 1 << 10;
 
 /// Passes the packet to the program at an index of `PROGRAMS`. Returns only if there is no such
 /// program.
@@ -38,8 +40,14 @@ pub(crate) fn reply_too_big(packet: &Packet<'_>, mtu: u32) -> Refusal {
     with_arguments(packet, ANSWER, AnswerKind::TooBig as u32 | LEAVING_REPLY, mtu)
 }
 
+/// As [`reset`] and [`too_big`], at an exit. The answer returns through the tunnel.
 #[inline(always)]
-fn answer(packet: &Packet<'_>, kind: AnswerKind, number: u32) -> Refusal {
+pub(crate) fn answer_caller(packet: &Packet<'_>, kind: AnswerKind, number: u32) -> Refusal {
+    with_arguments(packet, ANSWER, kind as u32 | FROM_CALLER, number)
+}
+
+#[inline(always)]
+pub(crate) fn answer(packet: &Packet<'_>, kind: AnswerKind, number: u32) -> Refusal {
     with_arguments(packet, ANSWER, kind as u32, number)
 }
 
@@ -58,13 +66,18 @@ pub(crate) fn answer_at_uplink(
 /// As [`tail_call`], with two words that the program reads by [`arguments`].
 #[inline(always)]
 pub(crate) fn with_arguments(packet: &Packet<'_>, index: u32, first: u32, second: u32) -> Refusal {
+    set_arguments(packet, first, second);
+    tail_call(packet, index)
+}
+
+#[inline(always)]
+pub(crate) fn set_arguments(packet: &Packet<'_>, first: u32, second: u32) {
     // SAFETY: the context is valid for the run of the program, which may use these words as it
     // likes.
     unsafe {
         (&raw mut (*packet.skb()).cb[0]).write_volatile(first);
         (&raw mut (*packet.skb()).cb[1]).write_volatile(second);
     }
-    tail_call(packet, index)
 }
 
 #[inline(always)]
@@ -82,7 +95,7 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
     const RESET: u32 = AnswerKind::Reset as u32;
     const TOO_BIG: u32 = AnswerKind::TooBig as u32;
     let (request, number) = arguments(ctx);
-    let kind = request & !(AT_ETHERNET_UPLINK | LEAVING_REPLY);
+    let kind = request & !(AT_ETHERNET_UPLINK | LEAVING_REPLY | FROM_CALLER);
     let mut packet = Packet::unread(ctx);
     packet.read_untagged()?;
     // A container or process of this node has connected to the node itself.
@@ -98,6 +111,9 @@ pub(crate) fn handle(ctx: &TcContext) -> Result<i32, Refusal> {
         RESET => reset::answer(&mut packet, number)?,
         TOO_BIG => too_big::answer(&mut packet, number)?,
         _ => return Err(DropReason::Helper.into()),
+    }
+    if request & FROM_CALLER != 0 {
+        return Err(exits::tail_call(&packet, exit_program::TO_CALLER));
     }
     if request & LEAVING_REPLY != 0 {
         return deliver::receive_on(&mut packet, deliver::config()?.uplink_ifindex);

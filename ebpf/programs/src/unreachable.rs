@@ -1,6 +1,9 @@
 //! ICMP errors to containers whose packets cannot be delivered (RFC 792, RFC 4443, 3.1). With them
 //! a connection fails at once instead of after a timeout.
-use aya_ebpf::helpers::generated::{bpf_csum_diff, bpf_skb_change_head, bpf_skb_change_tail};
+use aya_ebpf::{
+    bindings::bpf_adj_room_mode::BPF_ADJ_ROOM_MAC,
+    helpers::generated::{bpf_csum_diff, bpf_skb_adjust_room, bpf_skb_change_tail},
+};
 use shoal_maps::{DropReason, Endpoint};
 
 use crate::{
@@ -45,6 +48,20 @@ struct Pseudo {
 /// Turns a refused packet into the error and sends it back.
 #[inline(never)]
 pub(crate) fn answer(packet: &mut Packet<'_>, sender: &Endpoint, reason: u32) -> i64 {
+    match replace(packet, reason) {
+        Ok(()) => deliver::back_to_container(packet, sender).map_or(-1, i64::from),
+        Err(_) => -1,
+    }
+}
+
+/// Turns a refused packet into the error, with a blank Ethernet header. Returns whether it did.
+#[inline(never)]
+pub(crate) fn make(packet: &mut Packet<'_>, reason: u32) -> bool {
+    replace(packet, reason).is_ok() && deliver::put_blank_ethernet(packet).is_ok()
+}
+
+#[inline(always)]
+fn replace(packet: &Packet<'_>, reason: u32) -> Result<(), Refusal> {
     let (v4, v6) = if reason == DropReason::Internal as u32 {
         PROHIBITED
     } else if reason == EXPIRED {
@@ -54,11 +71,7 @@ pub(crate) fn answer(packet: &mut Packet<'_>, sender: &Endpoint, reason: u32) ->
     } else {
         NO_ROUTE
     };
-    let answered = if packet.v6 { answer_v6(packet, v6) } else { answer_v4(packet, v4) };
-    match answered {
-        Ok(()) => deliver::back_to_container(packet, sender).map_or(-1, i64::from),
-        Err(_) => -1,
-    }
+    if packet.v6 { answer_v6(packet, v6) } else { answer_v4(packet, v4) }
 }
 
 #[inline(always)]
@@ -126,11 +139,12 @@ fn cut(packet: &Packet<'_>, bytes: u32) -> Result<(), Refusal> {
     if refused == 0 { Ok(()) } else { Err(DropReason::Helper.into()) }
 }
 
-/// Makes room before the IP header; the Ethernet header moves to the front.
+/// Makes room before the IP header. The kernel then takes that room for the IP header, which a later
+/// encapsulation relies on.
 #[inline(always)]
 fn grow(packet: &Packet<'_>, bytes: u32) -> Result<(), Refusal> {
     // SAFETY: the helper makes the room or fails.
-    let refused = unsafe { bpf_skb_change_head(packet.skb(), bytes, 0) };
+    let refused = unsafe { bpf_skb_adjust_room(packet.skb(), bytes as i32, BPF_ADJ_ROOM_MAC, 0) };
     if refused == 0 { Ok(()) } else { Err(DropReason::Helper.into()) }
 }
 

@@ -1,8 +1,8 @@
 //! What each traffic label does at each kind of frontend. A new kind does not compile until every
 //! label says so. `control/node/network/src/combinations.rs` holds the tables against this.
 use crate::{
-    AFFINITY, ALGORITHM, ALLOW_CLIENTS, ALLOW_FROM, CANARY_OF, CHECK, DENY_CLIENTS, GROUP,
-    HTTP_MAX_REQUESTS, PREFER, PREFER_LOCAL, WAIT,
+    AFFINITY, ALGORITHM, ALLOW_CLIENTS, ALLOW_FROM, CANARY_OF, CHECK, DENY_CLIENTS, EGRESS_VIA,
+    GROUP, HTTP_MAX_REQUESTS, PREFER, PREFER_LOCAL, WAIT,
 };
 use Effect::{Applies, Exempt, Rejected};
 
@@ -86,9 +86,11 @@ const INTERNAL: Effect = Exempt("lists of clients are for callers outside the cl
 const BY_ROUTE: Effect = Exempt("routes have their own list, `shoal.http.allow`");
 const OWN_ROUTE: Effect = Exempt("each member's route leads to its own tasks");
 const NO_PROXY: Effect = Exempt("only the HTTP proxies see requests");
+const INBOUND: Effect =
+    Exempt("replies return the way that the request came; only outbound traffic takes the exit");
 
 /// The columns are VIP, second name, task address, published port, host-mode port, mesh port and route.
-pub const TRAFFIC_LABELS: [TrafficLabel; 12] = [
+pub const TRAFFIC_LABELS: [TrafficLabel; 13] = [
     row(ALGORITHM, [Applies, Applies, ONE_TASK, BY_HASH, ONE_TASK, BY_LOAD, BY_LOAD]),
     row(AFFINITY, [Applies, Applies, ONE_TASK, Applies, ONE_TASK, Applies, Applies]),
     row(PREFER_LOCAL, [Applies, Applies, ONE_TASK, BY_HASH, ONE_TASK, Applies, Applies]),
@@ -101,6 +103,7 @@ pub const TRAFFIC_LABELS: [TrafficLabel; 12] = [
     row(ALLOW_FROM, [Applies, Applies, Applies, Applies, Applies, Applies, Applies]),
     row(ALLOW_CLIENTS, [INTERNAL, INTERNAL, INTERNAL, Applies, Applies, INTERNAL, BY_ROUTE]),
     row(DENY_CLIENTS, [INTERNAL, INTERNAL, INTERNAL, Applies, Applies, INTERNAL, BY_ROUTE]),
+    row(EGRESS_VIA, [INBOUND; FrontendKind::ALL.len()]),
 ];
 
 const fn row(name: &'static str, effects: [Effect; FrontendKind::ALL.len()]) -> TrafficLabel {

@@ -82,6 +82,8 @@ pub enum LabelClass {
     OwnName,
     /// It may keep the value that an admin has given. A stolen token then deletes no backups.
     Kept,
+    /// It may use the values that an admin has given to a service of the same stack.
+    Granted,
     /// An object with it is closed to deployers.
     Admin,
 }

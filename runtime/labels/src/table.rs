@@ -82,6 +82,10 @@ labels! {
         ALLOW_TO "shoal.policy.allow-to" [Service] GUARD Free
             Form("up to 1,000 names, wildcards, addresses or prefixes, also with ports"), "everything",
             "[the only destinations allowed](../network/network-policy.md#egress-allowlists) outside the cluster";
+        EGRESS_VIA "shoal.egress.via" [Service] GUARD Granted
+            Form("a node or a floating IP, also with up to 64 prefixes: `home for 192.168.1.0/24`"), "each task's own node",
+            "outbound traffic [leaves from there](../network/egress.md)",
+            replaces "you add or remove it, and the service has no port in the routing mesh";
         WATCH "shoal.policy.watch" [Service] GUARD Free Words(Watch::WORDS), "`false`",
             "connections are [recorded instead of \
              rejected](../network/network-policy.md#generate-a-policy-from-traffic); with \

@@ -326,6 +326,8 @@ fn each_label_works_at_the_frontends_that_its_row_declares() {
             WAIT => scene.walk_wait(label),
             HTTP_MAX_REQUESTS => scene.walk_max_requests(label),
             GROUP => scene.walk_group(label),
+            // It applies at no frontend. The tests of exits show that its tasks still serve.
+            shoal_labels::EGRESS_VIA => {}
             name => scene.walk(label, case(name)),
         }
     }

@@ -1,7 +1,11 @@
 //! The labels that a deployer may set.
 use crate::{Refusal, STACK_LABEL, Scope, Verdict, admin_only, ensure};
 use shoal_labels::{ANONYMOUS_OF, LabelClass, Labels};
-use shoal_model::data::{AnonymousOwner, FORMER_OWNERS};
+use shoal_model::{
+    data::{AnonymousOwner, FORMER_OWNERS},
+    exits::Via,
+    stacks::services_of,
+};
 
 fn label_class(name: &str) -> Option<LabelClass> {
     shoal_labels::find(name).map(|row| row.class)
@@ -55,6 +59,12 @@ impl Scope<'_> {
         let bare = lower.trim_start_matches(|c: char| !c.is_ascii_alphanumeric());
         match label_class(name) {
             Some(LabelClass::Free | LabelClass::Kept) => Ok(()),
+            Some(LabelClass::Granted) => ensure(self.is_exit_granted(stack, value), || {
+                format!(
+                    "only an admin may choose an exit: have an admin give the label {name} with \
+                     this value to a service of {stack} once"
+                )
+            }),
             Some(LabelClass::Admin) => Err(Refusal(refusal())),
             Some(LabelClass::OwnName) if name == ANONYMOUS_OF => {
                 ensure(self.has_anonymous_volumes(value), || {
@@ -76,6 +86,14 @@ impl Scope<'_> {
                 None => ensure(!RESERVED.iter().any(|start| bare.starts_with(start)), refusal),
             },
         }
+    }
+
+    /// Whether a service of the stack has this exit already. Only an admin can have given it the first.
+    fn is_exit_granted(&self, stack: &str, value: &str) -> bool {
+        let Ok(wanted) = value.parse::<Via>() else { return false };
+        let mut granted =
+            services_of(self.state, stack).filter_map(|other| Via::of(&other.spec)?.ok());
+        granted.any(|via| via == wanted)
     }
 
     /// The volumes belong to the services that have them now, or else to the last one that had them.

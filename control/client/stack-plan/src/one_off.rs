@@ -3,7 +3,7 @@
 use crate::{Action, LiveService, PlanError, ServicePlan, Spec as _};
 use shoal_bind_mounts::{PlannedMount, Survey};
 use shoal_labels::{
-    ALLOW_CLIENTS, ALLOW_FROM, ALLOW_TO, BIND_PATHS, BINDS, DENY_CLIENTS, FIRST_NODE,
+    ALLOW_CLIENTS, ALLOW_FROM, ALLOW_TO, BIND_PATHS, BINDS, DENY_CLIENTS, EGRESS_VIA, FIRST_NODE,
     PLACEMENT_GROUP, PLACEMENT_HOME, PUBLISH_ADDRESSES, RUN_OF, START_TIMEOUT, WATCH,
 };
 use shoal_model::{
@@ -19,10 +19,11 @@ use shoal_stackfile::NAMESPACE;
 use std::collections::BTreeSet;
 
 /// The service's labels that the job keeps. The others would give it routes, backups or a schedule.
-const KEPT: [&str; 9] = [
+const KEPT: [&str; 10] = [
     NAMESPACE,
     ALLOW_FROM,
     ALLOW_TO,
+    EGRESS_VIA,
     WATCH,
     BINDS,
     BIND_PATHS,

@@ -187,6 +187,7 @@ fn access(state: &State, service: &Service, unenforced: &[Unenforced]) -> Vec<St
             _ => format!("outside the cluster it reaches only what label {ALLOW_TO} lists"),
         });
     }
+    access.extend(crate::exits::describe(state, &service.spec));
     for (label, clients) in options.clients.labels() {
         let text = format!("its published ports have a list of clients: {label}={clients}");
         access.push(promise(label, &clients, text));

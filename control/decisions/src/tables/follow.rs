@@ -36,6 +36,8 @@ pub(super) struct Changed {
     tasks: BTreeSet<String>,
     dependencies: BTreeSet<DependencyKey>,
     cluster: bool,
+    /// Whether a record has changed, such as that of a floating IP.
+    records: bool,
 }
 
 impl Changed {
@@ -48,7 +50,7 @@ impl Changed {
             ObjectKind::Secret => return self.note_dependency(DependencyKind::Secret, id),
             ObjectKind::Config => return self.note_dependency(DependencyKind::Config, id),
             ObjectKind::Cluster => return self.cluster = true,
-            ObjectKind::Record => return,
+            ObjectKind::Record => return self.records = true,
         };
         set.insert(id.to_owned());
     }
@@ -119,7 +121,7 @@ impl Tables {
     }
 
     fn apply_changes(&mut self, state: &State, changed: Changed) -> Touched {
-        let Changed { networks, nodes, services, tasks, dependencies, cluster } = changed;
+        let Changed { networks, nodes, services, tasks, dependencies, cluster, records } = changed;
         self.affected.all |= cluster;
         for id in &networks {
             self.update_network(state, id);
@@ -133,6 +135,10 @@ impl Tables {
         }
         for id in &services {
             self.update_service(state, id, &mut more);
+        }
+        // Data format 6 keeps records as secrets.
+        if records || !dependencies.is_empty() || !nodes.is_empty() {
+            self.update_exits(state);
         }
         for id in &tasks {
             self.update_task(state, id);

@@ -10,6 +10,7 @@ use shoal_model::{
     ALL_NODES, ContainerAttachment, MemberRow, NetAddresses, NodeState, PeerRow, Row, RowKey,
     Service, ServiceRow, State, Task,
     bugs::{self, Bug},
+    exits::Via,
     needs,
 };
 use std::{
@@ -260,6 +261,11 @@ impl Tables {
             let labels = s.spec.labels.clone().unwrap_or_default();
             (s.name().to_owned(), labels.into_iter().collect(), s.is_single())
         });
+        if present.is_some_and(|service| Via::of(&service.spec).is_some()) {
+            self.with_exit.insert(id.to_owned());
+        } else {
+            self.with_exit.remove(id);
+        }
         let known = self.services.entry(id.to_owned()).or_default();
         if of_tasks.as_ref() != Some(&known.of_tasks) {
             known.of_tasks = of_tasks.unwrap_or_default();
@@ -268,6 +274,13 @@ impl Tables {
             tasks.extend(known.map(|task| task.id.clone()));
         }
         self.update_service_rows(state, id);
+    }
+
+    /// Call this after nodes or floating IPs have changed.
+    pub(super) fn update_exits(&mut self, state: &State) {
+        for service in self.with_exit.clone() {
+            self.update_service_rows(state, &service);
+        }
     }
 
     /// Updates the rows of a service on all its networks.

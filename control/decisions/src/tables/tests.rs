@@ -10,9 +10,11 @@ use shoal_model::{
     AttachmentRequest, Availability, Change, ContainerStatus, Dependency, Difference, Grace, Meta,
     NetAddresses, Network, NodeState, Object, ObjectKind, Rows, State, Task, TaskState,
     docker::{self, EndpointPortConfig, EndpointSpec},
+    floating::{ADDRESSES, Floating},
 };
 use std::sync::Arc;
 
+const FLOATING: &str = "203.0.113.7";
 const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 const NETWORKS: [&str; 3] = ["app", "back", "mid"];
 const SERVICES: [&str; 3] = ["web", "db", "pub"];
@@ -131,6 +133,7 @@ fn assert_same(agent: &Agent, state: &State, node: &str) {
 
 fn world() -> World {
     let mut world = World::new();
+    world.apply(vec![world.state.migration(shoal_model::DataFormat::V7)]);
     for (index, name) in NETWORKS.iter().enumerate() {
         world.network(name, &format!("10.0.{}.0/24", index + 1));
     }
@@ -155,6 +158,10 @@ enum Event {
     Scale(usize, i64),
     Update(usize),
     Labels(usize, u8),
+    /// A service gets a node as its exit, or the floating IP.
+    Exit(usize, Option<usize>),
+    /// The floating IP moves to a node.
+    Float(usize),
     Make(usize),
     Refer(usize, u8),
     Remove(usize),
@@ -185,6 +192,8 @@ fn event() -> impl Strategy<Value = Event> {
         (service.clone(), 0..6_i64).prop_map(|(s, n)| Event::Scale(s, n)),
         service.clone().prop_map(Event::Update),
         (service.clone(), 0..3_u8).prop_map(|(s, n)| Event::Labels(s, n)),
+        (service.clone(), proptest::option::of(node.clone())).prop_map(|(s, n)| Event::Exit(s, n)),
+        node.clone().prop_map(Event::Float),
         service.clone().prop_map(Event::RemoveService),
         (0..DEPENDENCIES.len()).prop_map(Event::Make),
         (0..DEPENDENCIES.len()).prop_map(Event::Remove),
@@ -223,6 +232,16 @@ fn happen(world: &mut World, event: &Event) {
         Event::Labels(s, n) if there(world, s) => world.set_service(service(s), |s| {
             s.spec.labels = Some([("n".to_owned(), n.to_string())].into());
         }),
+        Event::Exit(s, n) if there(world, s) => world.set_service(service(s), |s| {
+            let via = n.map_or(FLOATING, |n| NODES[n]).to_owned();
+            s.spec.labels = Some([(shoal_labels::EGRESS_VIA.to_owned(), via)].into());
+        }),
+        Event::Float(n) => {
+            let (address, holder) = (FLOATING.parse().unwrap(), Some(NODES[*n].to_owned()));
+            let floating =
+                Floating { address, node_label: None, cloud: false, holder, macs: vec![] };
+            world.apply(ADDRESSES.put(&world.state, FLOATING, &floating).unwrap());
+        }
         Event::Make(n) => make(world, DEPENDENCIES[*n]),
         Event::Refer(s, mask) if there(world, s) => refer(world, service(s), *mask),
         Event::Remove(n) => {

@@ -544,6 +544,11 @@ impl Agent {
         self.context.plane.plain_paths().into_values().collect()
     }
 
+    /// The exits of the services that have tasks on this node.
+    pub fn exits(&self) -> Vec<shoal_network::ExitStatus> {
+        self.context.plane.exits()
+    }
+
     /// State of the overlay's peers. Takes a second, to measure rates. With `probe_paths` the paths
     /// to the peers are probed, which takes some seconds, and their problems are listed.
     ///

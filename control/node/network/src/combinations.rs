@@ -94,6 +94,9 @@ fn is_kept(feature: Feature, scene: &Scene<'_>, outcome: &Outcome) -> bool {
     if feature == Feature::Policy {
         return outcome.is_guarded && !(is_for_outside && outcome.wakes);
     }
+    if feature == Feature::Exit {
+        return tasks == Tasks::None || scene.uses_exit();
+    }
     if declared(feature, kind).is_some_and(|effect| effect != Effect::Applies)
         || is_for_outside && has(Feature::Policy)
     {

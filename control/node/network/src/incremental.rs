@@ -83,7 +83,8 @@ impl Part {
             let local = local.map(|(task, endpoint)| (task.clone(), endpoint.clone())).collect();
             // A segment has containers of many services, so both tables get all segments.
             let segments = segments(&of_segments, &node, &whole.local);
-            (part, LbTable { segments, ..lb_table(&balanced, &node, &local) }, balanced)
+            let lb = whole.exit_users.mark(lb_table(&balanced, &node, &local));
+            (part, LbTable { segments, ..lb }, balanced)
         });
         Some(Part { before, after, is_of_tasks, lb: [lb_before, lb_after], balanced })
     }
@@ -105,9 +106,9 @@ struct Change<'a> {
 
 impl<'a> Change<'a> {
     fn has_same_node(self) -> bool {
-        let of = |Input { generation, table, node, address, .. }: &'a Input| {
+        let of = |Input { generation, table, node, address, exit_users, .. }: &'a Input| {
             let own = (table.overlay, table.data_path_port, table.no_relay, &table.networks);
-            (*generation == 0, own, node, address)
+            (*generation == 0, own, node, address, exit_users)
         };
         of(self.old) == of(self.new)
     }

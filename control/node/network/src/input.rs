@@ -1,4 +1,5 @@
 //! What all tables of a data plane are built from. Pure.
+use crate::exits::ExitUsers;
 use crate::tables::{
     Endpoints, NodeLinks, lb_table, net_table, public_zone, with_containers, with_own_networks,
     without_node_local,
@@ -21,6 +22,7 @@ pub(crate) struct Input {
     pub(crate) address: Option<IpAddr>,
     /// What the name servers let the node's tasks look up.
     pub(crate) policies: Arc<Vec<ServicePolicy>>,
+    pub(crate) exit_users: Arc<ExitUsers>,
 }
 
 impl Input {
@@ -30,7 +32,7 @@ impl Input {
     }
 
     pub(crate) fn lb_table(&self) -> LbTable {
-        lb_table(&self.balanced(), &self.node, &self.local)
+        self.exit_users.mark(lb_table(&self.balanced(), &self.node, &self.local))
     }
 
     /// The table that replaces everything in the load balancer, as after a daemon's start.
@@ -52,6 +54,7 @@ impl Input {
         if let Some(found) = &node.found_manager {
             found.add_paths(&table, &mut net.peers);
         }
+        net.endpoints.iter_mut().for_each(|endpoint| self.exit_users.apply_to(endpoint));
         node.proxies.names.add_to(&mut net.names, self);
         let policies = self.policies.to_vec();
         NetTable { zone: public_zone(&table, node, self.address, local), policies, ..net }

@@ -24,6 +24,7 @@ mod combinations;
 mod cuts;
 mod direct;
 mod error;
+mod exits;
 mod guests;
 mod host_gateway;
 mod incremental;
@@ -53,6 +54,7 @@ pub use attachable::ClusterNetworks;
 pub use bans::Bans;
 pub use cuts::{Evidence, NodeRecords, Prediction};
 pub use error::NetworkError;
+pub use exits::ExitStatus;
 pub use guests::Guests;
 pub use inspect::{
     BackendCounts, Ejected, EjectedPort, Flows, OpenConnections, Standing, overlay as overlay_state,

@@ -5,7 +5,9 @@ use crate::tables::Endpoints;
 use shoal_dns::ServicePolicy;
 use shoal_labels::{ALLOW_TO, WATCH};
 use shoal_lb::{EgressPolicy, EgressTable, id};
-use shoal_model::{AssignedTask, NodeTable, ServiceOptions, TableService, TableTask};
+use shoal_model::{
+    AssignedTask, NodeTable, ServiceOptions, TableService, TableTask, exits::policy_set_aside,
+};
 use shoal_policy::Policy;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -39,7 +41,8 @@ pub(crate) struct PolicyTables {
 
 impl WithPolicy {
     fn of(assigned: &AssignedTask, before: Option<&WithPolicy>) -> Option<WithPolicy> {
-        let label = |name: &str| assigned.service_labels.get(name);
+        let aside = policy_set_aside(&assigned.service_labels);
+        let label = |name: &str| aside.as_ref().unwrap_or(&assigned.service_labels).get(name);
         let hash = |name| label(name).map_or(0, |value| id(value));
         let labels = hash(ALLOW_TO) ^ hash(WATCH).rotate_left(1);
         let policy = match before.filter(|before| before.labels == labels) {

@@ -36,6 +36,7 @@ pub(crate) use readings::{AttachedLinks, HostReading, Inventory, OwnSettings, Re
 
 use crate::{
     Configuration, EdgeConfig, FoundManager, NetworkDefinition,
+    exits::{ExitInput, ExitTables, TaskExits},
     input::Input,
     nearness::Nearness,
     policies::TaskPolicies,
@@ -147,6 +148,8 @@ pub(crate) struct NodeState {
     service_clients: BTreeMap<String, ClientPolicy>,
     /// What this node's tasks may reach outside the cluster.
     pub(crate) policies: TaskPolicies,
+    /// Where their outbound traffic leaves.
+    exits: TaskExits,
     unlisted: UnlistedTasks,
     /// Rises with each change that the tables must follow.
     pub(crate) version: u64,
@@ -207,6 +210,7 @@ impl NodeState {
             task_clients: BTreeMap::new(),
             service_clients: BTreeMap::new(),
             policies: TaskPolicies::default(),
+            exits: TaskExits::default(),
             unlisted: UnlistedTasks::default(),
             version: 1,
             completed: 0,
@@ -243,7 +247,8 @@ impl NodeState {
     /// Takes the policies of the tasks' services, which must come before a task is attached.
     pub(crate) fn handle_task_policies(&mut self, tasks: &[AssignedTask]) {
         let callers_changed = self.unlisted.follow(tasks, &self.local);
-        if self.policies.follow(tasks, &self.local) || callers_changed {
+        let exits_changed = self.exits.follow(tasks, &self.local);
+        if self.policies.follow(tasks, &self.local) || callers_changed || exits_changed {
             self.request_update();
         }
     }
@@ -400,6 +405,11 @@ impl NodeState {
         let mut table = with_containers(&table, &self.local, &self.node.node_id);
         self.policies.name_in(&mut table, &self.local, &self.node.node_id);
         table
+    }
+
+    pub(crate) fn exit_tables(&self) -> ExitTables {
+        let NodeState { table, node, local, .. } = self;
+        self.exits.tables(ExitInput { has_table: self.generation != 0, table, node, local })
     }
 
     pub(crate) fn table_with_unlisted(&self) -> Arc<NodeTable> {

@@ -31,6 +31,7 @@ pub(super) fn of_agent(
     connection_table(&families, &flows)?;
     service_status(&families, written, &agent.backend_counts(&counters, &flows))?;
     of_plain(&families, &agent.plain_paths())?;
+    of_exits(&families, &agent.exits())?;
     of_net(&families, &agent.net_status())?;
     let lookups = async { timeout(LOOKUPS_TIMEOUT, agent.lookups()).await };
     let mut lookups = block_in_place(|| Handle::current().block_on(lookups))??;
@@ -51,6 +52,21 @@ pub(super) fn tasks(
 }
 
 /// The paths within trusted subnets.
+pub(super) fn of_exits(
+    families: &Families<'_>,
+    exits: &[shoal_network::ExitStatus],
+) -> anyhow::Result<()> {
+    let up = families.gauge(
+        "shoal_egress_exit_up",
+        "Whether a service's tasks on this node can open connections through the exit that its label names.",
+        &["service", "exit"],
+    )?;
+    for status in exits {
+        up.with_label_values(&[&status.service, &status.exit]).set(status.is_usable.into());
+    }
+    Ok(())
+}
+
 pub(super) fn of_plain(
     families: &Families<'_>,
     paths: &[shoal_network::PlainPath],

@@ -6,7 +6,7 @@ use super::{
     cluster::{addresses, backups, certificates, replicas, sizes, standbys},
     findings::of_status,
     lookups::of_lookups,
-    node::{of_net, of_plain, tasks},
+    node::{of_exits, of_net, of_plain, tasks},
     requests::{of_pairs, of_spans},
     usage::of_tasks,
 };
@@ -172,7 +172,7 @@ const ADVICE: [(&str, &str); 28] = [
 ];
 
 /// Why the load balancer's programs drop packets.
-const LB_REASONS: [(&str, &str); 21] = [
+const LB_REASONS: [(&str, &str); 22] = [
     (
         "bad_encapsulation",
         "A container sent a packet of the routing mesh, or one arrived for a task that has left.",
@@ -207,6 +207,14 @@ const LB_REASONS: [(&str, &str); 21] = [
     (
         "no_endpoint",
         "To an address of the cluster that no task has any more (use names), or from a task not known yet.",
+    ),
+    (
+        "no_exit",
+        concat!(
+            "To an address outside the cluster, while the exit in the service's `",
+            name!(EGRESS_VIA),
+            "` is unavailable."
+        ),
     ),
     (
         "no_flow",
@@ -331,6 +339,7 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     connection_table(families, &Default::default())?;
     service_status(families, &mut Default::default(), &Default::default())?;
     of_plain(families, &[])?;
+    of_exits(families, &[])?;
     of_net(families, &Default::default())?;
     of_lookups(families, &Default::default())?;
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;

@@ -9,9 +9,9 @@ use super::{
     run::{Run, put_ethernet},
 };
 use shoal_maps::{
-    ASK_FIREWALL_EGRESS, Address, DropReason, Endpoint, Flow, FlowAction, FlowKey, HOST_TASK,
-    HOST_VETH_MACS, NO_LINK_LOCAL, OUTBOUND, RESOLVER_PORT, RESOLVERS, is_link_local_or_metadata,
-    is_masqueraded_by_address, state_flags,
+    ANY_OUTBOUND, ASK_FIREWALL_EGRESS, Address, DropReason, Endpoint, Flow, FlowAction, FlowKey,
+    HOST_TASK, HOST_VETH_MACS, NO_LINK_LOCAL, RESOLVER_PORT, RESOLVERS, THROUGH_EXIT, exit_way,
+    is_link_local_or_metadata, is_masqueraded_by_address, state_flags,
 };
 use std::net::IpAddr;
 
@@ -21,6 +21,25 @@ enum Exit {
     By(Address, u32),
     /// It was answered.
     Answered(Verdict),
+}
+
+/// Where a packet that is to leave comes from.
+#[derive(Clone, Copy)]
+pub(super) enum Origin {
+    Container,
+    /// The task with this key on another node, whose exit this node is.
+    Caller(u32),
+}
+
+/// Where it goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Target {
+    Host,
+    Gateway,
+    /// To another host, from the address that its exit prescribes, if any.
+    Outside {
+        source: Address,
+    },
 }
 
 impl Run<'_> {
@@ -50,6 +69,12 @@ impl Run<'_> {
             {
                 self.unreachable(packet, sender, Error::Dropped(reason), why)?
             }
+            Err(Refusal::Drop(reason @ DropReason::NoExit, why)) if !packet.later => {
+                if packet.protocol == TCP {
+                    return self.reset(packet, reason, &why);
+                }
+                self.unreachable(packet, sender, Error::Dropped(reason), why)?
+            }
             Err(refusal) => return Err(refusal),
         };
         self.memory.count_sent(sender.task, length);
@@ -63,7 +88,7 @@ impl Run<'_> {
         sender: &Endpoint,
         network: u64,
     ) -> bool {
-        let is_hidden = sender.flags & OUTBOUND == 0 || self.place(packet) == Place::Subnet;
+        let is_hidden = sender.flags & ANY_OUTBOUND == 0 || self.place(packet) == Place::Subnet;
         if network == sender.network || is_hidden {
             return false;
         }
@@ -75,20 +100,20 @@ impl Run<'_> {
         true
     }
 
-    /// The inner error is the verdict of the program `answer`.
+    /// The inner error is the verdict of a further program, which counts for itself.
     fn masquerade_new(
         &mut self,
         packet: &mut Packet,
         sender: &Endpoint,
     ) -> Result<Result<Verdict, Verdict>, Refusal> {
-        let (called, destination) = (packet.destination, ip(packet.destination));
-        let is_local = self.is_local(called);
+        let destination = ip(packet.destination);
+        let is_local = self.is_local(packet.destination);
         let place = if is_local { Place::Elsewhere } else { self.place(packet) };
         if place == Place::Subnet {
             let why = format!("{destination} is in the sender's subnet, but no container has it");
             return dropped(DropReason::NoEndpoint, why);
         }
-        if sender.flags & OUTBOUND == 0 {
+        if sender.flags & ANY_OUTBOUND == 0 {
             let why = format!(
                 "{destination} is outside the cluster, and the container's networks are internal"
             );
@@ -97,23 +122,46 @@ impl Run<'_> {
         let to_host = is_local || place == Place::Gateway;
         let by_address = !to_host && is_masqueraded_by_address(packet.protocol);
         if !packet.ports && !by_address {
-            if packet.fragment {
-                return dropped(DropReason::Fragment, "its first fragment was not seen");
-            }
-            if !packet.is_icmp() || !packet.is_echo_request()? {
-                let why = "packets of this kind are not masqueraded";
-                return dropped(DropReason::Unroutable, why);
-            }
-            packet.source_port = packet.load(packet.transport + 4)?;
+            read_identifier(packet)?;
         }
-        let key = packet.key();
-        let known = self.find(&key).filter(|flow| self.is_masqueraded(flow, sender));
-        if known.is_none() || packet.opens() {
+        let exit = if to_host { None } else { self.exit_of(packet, sender) };
+        let known = self.find(&packet.key()).filter(|flow| self.is_masqueraded(flow, sender));
+        let is_new = known.is_none() || packet.opens();
+        if is_new {
             self.check_destination(packet, sender, to_host)?;
         }
-        let exit = match to_host {
-            true => self.exit_to_host(packet, place == Place::Gateway)?,
-            false => self.exit_by_route(packet, known)?,
+        if let Some(exit) = &exit {
+            self.check_exit(packet, exit, is_new)?;
+            if exit.way != exit_way::HERE {
+                return self.to_exit(packet, sender, exit).map(Err);
+            }
+        }
+        let target = match place {
+            Place::Gateway => Target::Gateway,
+            _ if is_local => Target::Host,
+            _ => Target::Outside { source: exit.map_or(Address::NONE, |exit| exit.source) },
+        };
+        let known = known.filter(|flow| flow.ingress_task != THROUGH_EXIT);
+        self.leave(packet, sender, known, target, Origin::Container)
+    }
+
+    /// Masquerades and sends a packet that may leave. The result is as that of [`Run::masquerade_new`].
+    pub(super) fn leave(
+        &mut self,
+        packet: &mut Packet,
+        sender: &Endpoint,
+        known: Option<Flow>,
+        target: Target,
+        origin: Origin,
+    ) -> Result<Result<Verdict, Verdict>, Refusal> {
+        let called = packet.destination;
+        let destination = ip(called);
+        let key = packet.key();
+        let to_host = !matches!(target, Target::Outside { .. });
+        let by_address = !to_host && is_masqueraded_by_address(packet.protocol);
+        let exit = match target {
+            Target::Outside { source } => self.exit_by_route(packet, known, source)?,
+            _ => self.exit_to_host(packet, target == Target::Gateway)?,
         };
         let (address, interface) = match exit {
             Exit::By(address, interface) => (address, interface),
@@ -159,10 +207,12 @@ impl Run<'_> {
             ..Flow::default()
         };
         let answers = FlowKey { destination: address, destination_port: new, ..packet.answering() };
-        if called != packet.destination
-            && let Some(answers) = self.memory.flows.get_mut(&answers)
-        {
-            (answers.node, flow.node) = (called, packet.destination);
+        if let Some(answers) = self.memory.flows.get_mut(&answers) {
+            if let Origin::Caller(caller) = origin {
+                answers.ingress_task = caller;
+            } else if called != packet.destination {
+                (answers.node, flow.node) = (called, packet.destination);
+            }
         }
         self.put(key, flow);
         self.send_out(packet, address, new, interface).map(Ok)
@@ -189,7 +239,12 @@ impl Run<'_> {
         }
     }
 
-    fn exit_by_route(&mut self, packet: &mut Packet, known: Option<Flow>) -> Result<Exit, Refusal> {
+    fn exit_by_route(
+        &mut self,
+        packet: &mut Packet,
+        known: Option<Flow>,
+        fixed_source: Address,
+    ) -> Result<Exit, Refusal> {
         let destination = ip(packet.destination);
         let no_route =
             || dropped(DropReason::Unroutable, format!("this node has no route to {destination}"));
@@ -203,7 +258,15 @@ impl Run<'_> {
             let why = "the node has lost the connection's address";
             return self.reset(packet, DropReason::NoFlow, why).map(Exit::Answered);
         }
-        let Some(route) = (self.context.route)(ip(packet.source), destination) else {
+        let fixed = Some(fixed_source).filter(|source| *source != Address::NONE && kept.is_none());
+        if let Some(source) = fixed
+            && (!self.is_local(source) || source.is_v4() == packet.v6)
+        {
+            let why = format!("this node does not hold the floating IP {}", ip(source));
+            return dropped(DropReason::NoExit, why);
+        }
+        let Some(route) = (self.context.route)(ip(fixed.unwrap_or(packet.source)), destination)
+        else {
             return no_route();
         };
         if let Some(mtu) = self.exceeds(packet, route.mtu) {
@@ -216,7 +279,8 @@ impl Run<'_> {
             return self.too_big(packet, mtu).map(Exit::Answered);
         }
         self.clamp_to_link(packet, route.ifindex)?;
-        Ok(Exit::By(kept.map_or(route.source.into(), |flow| flow.address), route.ifindex))
+        let source = kept.map(|flow| flow.address).or(fixed).unwrap_or(route.source.into());
+        Ok(Exit::By(source, route.ifindex))
     }
 
     /// Refuses link-local addresses and metadata services, if the operator wants that.
@@ -245,8 +309,9 @@ impl Run<'_> {
         let interface = flow.ingress_task;
         if flow.node != Address::NONE {
             packet.set_address(End::Destination, flow.node)?;
-        } else if flow.address != packet.destination
-            && interface != self.contents.masquerade.host_veth_ifindex
+        } else if interface == THROUGH_EXIT
+            || flow.address != packet.destination
+                && interface != self.contents.masquerade.host_veth_ifindex
         {
             let route = (self.context.route)(ip(packet.source), ip(packet.destination));
             let is_unchanged = self.contents.node_addresses.contains(&flow.address)
@@ -310,24 +375,13 @@ impl Run<'_> {
         &mut self,
         packet: &mut Packet,
     ) -> Result<Option<Verdict>, Refusal> {
-        let mut reply_packet = packet.clone();
-        if is_masqueraded_by_address(packet.protocol) {
-            if self.memory.flows.get(&packet.key()).is_none_or(|flow| flow.task == HOST_TASK) {
-                return Ok(None);
-            }
-        } else if !packet.ports {
-            let reply = if packet.v6 { [129, 0] } else { [0, 0] };
-            let header = packet.load::<6>(packet.transport);
-            let (false, true, Ok([kind, code, _, _, a, b])) =
-                (packet.fragment, packet.is_icmp(), header)
-            else {
-                return Ok(None);
-            };
-            if [kind, code] != reply {
-                return Ok(None);
-            }
-            reply_packet.destination_port = [a, b];
-        }
+        let reply_packet = if is_masqueraded_by_address(packet.protocol) {
+            let flow = self.memory.flows.get(&packet.key());
+            flow.filter(|flow| flow.task != HOST_TASK).map(|_| packet.clone())
+        } else {
+            as_reply(packet)
+        };
+        let Some(reply_packet) = reply_packet else { return Ok(None) };
         let key = reply_packet.key();
         let flow = self.find(&key).filter(|flow| is(flow, FlowAction::Unmasquerade));
         let Some(flow) = flow else { return Ok(None) };
@@ -337,6 +391,10 @@ impl Run<'_> {
         }
         let receiver = match self.endpoint(flow.address) {
             Some(receiver) if receiver.task == flow.task && receiver.ifindex != 0 => receiver,
+            _ if flow.ingress_task != 0 => {
+                *packet = reply_packet;
+                return self.exit_reply(packet, &flow).map(Some);
+            }
             _ => return Ok(None),
         };
         *packet = reply_packet;
@@ -352,11 +410,34 @@ impl Run<'_> {
     }
 }
 
+/// Makes the identifier of an echo request its source port. Refuses any other packet.
+pub(super) fn read_identifier(packet: &mut Packet) -> Result<(), Refusal> {
+    if packet.fragment {
+        return dropped(DropReason::Fragment, "its first fragment was not seen");
+    }
+    if !packet.is_icmp() || !packet.is_echo_request()? {
+        return dropped(DropReason::Unroutable, "packets of this kind are not masqueraded");
+    }
+    packet.source_port = packet.load(packet.transport + 4)?;
+    Ok(())
+}
+
+/// The packet if it is TCP, UDP or an echo reply. The identifier of an echo becomes its destination port.
+pub(super) fn as_reply(packet: &Packet) -> Option<Packet> {
+    if packet.ports {
+        return Some(packet.clone());
+    }
+    let reply = if packet.v6 { [129, 0] } else { [0, 0] };
+    let [kind, code, _, _, high, low] = packet.load(packet.transport).ok()?;
+    let is_reply = !packet.fragment && packet.is_icmp() && [kind, code] == reply;
+    is_reply.then(|| Packet { destination_port: [high, low], ..packet.clone() })
+}
+
 fn time_to_live(packet: &Packet) -> u8 {
     packet.bytes[packet.base + if packet.v6 { 7 } else { 8 }]
 }
 
-fn lower_time_to_live(packet: &mut Packet) -> Result<(), Refusal> {
+pub(super) fn lower_time_to_live(packet: &mut Packet) -> Result<(), Refusal> {
     let old = time_to_live(packet);
     if old <= 1 {
         return dropped(DropReason::Unroutable, "its TTL has expired");
@@ -369,7 +450,12 @@ fn lower_time_to_live(packet: &mut Packet) -> Result<(), Refusal> {
 }
 
 /// Rewrites address and port, or the identifier of a ping.
-fn translate(packet: &mut Packet, end: End, address: Address, new: [u8; 2]) -> Result<(), Refusal> {
+pub(super) fn translate(
+    packet: &mut Packet,
+    end: End,
+    address: Address,
+    new: [u8; 2],
+) -> Result<(), Refusal> {
     packet.set_address(end, address)?;
     if packet.ports {
         return packet.set_port(end, new);

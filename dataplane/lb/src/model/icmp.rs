@@ -26,6 +26,9 @@ impl Run<'_> {
         let Ok(Some(mut quoted)) = packet.quoted() else { return pass() };
         let flow = match self.find_anywhere(&quoted.answering()) {
             Some(flow) if is(&flow, FlowAction::Unmasquerade) => {
+                if flow.ingress_task != 0 {
+                    return self.exit_error(packet, &mut quoted, &flow);
+                }
                 let Some(receiver) = self.endpoint(flow.address) else { return pass() };
                 if receiver.task != flow.task || receiver.ifindex == 0 {
                     return pass();
@@ -252,7 +255,7 @@ fn make_reply(packet: &mut Packet) -> Result<(), Refusal> {
 /// Rewrites an address of an error, and address and port at the opposite end of the packet it
 /// quotes. The checksum of the quoted transport stays: the quote is cut off, so no receiver can
 /// verify it.
-fn translate(
+pub(super) fn translate(
     packet: &mut Packet,
     quoted: &mut Packet,
     end: End,

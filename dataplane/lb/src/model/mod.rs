@@ -23,6 +23,7 @@ mod clients;
 mod container;
 mod destinations;
 mod egress;
+mod exits;
 mod flows;
 pub(crate) mod geneve;
 mod health;

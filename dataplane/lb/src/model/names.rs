@@ -9,6 +9,7 @@ pub struct Names {
     services: BTreeMap<u64, String>,
     networks: BTreeMap<u64, String>,
     tasks: BTreeMap<u64, String>,
+    nodes: BTreeMap<Address, String>,
 }
 
 impl Names {
@@ -27,6 +28,15 @@ impl Names {
     /// Names a task by its cluster id, as `web.3`.
     pub fn task(&mut self, object: &str, name: &str) {
         self.tasks.insert(id(object), name.into());
+    }
+
+    /// Names a node by its overlay address.
+    pub fn node(&mut self, overlay: IpAddr, hostname: &str) {
+        self.nodes.insert(overlay.into(), hostname.into());
+    }
+
+    pub(crate) fn of_node(&self, overlay: Address) -> String {
+        self.nodes.get(&overlay).cloned().unwrap_or_else(|| format!("node {}", ip(overlay)))
     }
 
     pub(crate) fn of_service(&self, hash: u64) -> String {

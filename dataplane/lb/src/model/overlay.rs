@@ -86,6 +86,9 @@ impl Run<'_> {
         }
         let (vni, inner) = geneve::inner(packet)?;
         *packet = inner;
+        if let Some(outcome) = self.exit_packet_from_node(packet, node, vni) {
+            return outcome;
+        }
         self.restore_ports(packet);
         if packet.fragment && !packet.ports {
             let why = "a fragment whose first one was not seen has no ports";

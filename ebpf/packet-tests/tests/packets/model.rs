@@ -5,6 +5,7 @@
 //! sequence of events found that still fails.
 mod comparison;
 mod events;
+mod exits;
 mod kernel;
 mod random_sequences;
 mod segments;
@@ -173,6 +174,7 @@ fn plain_table() -> RandomTable {
         affinity: false,
         prefer_local: false,
         policy: None,
+        exit: None,
     };
     RandomTable {
         attached: [vec![5], vec![2, 3], vec![]],

@@ -4,6 +4,7 @@
 
 mod classes;
 mod deployer;
+mod exits;
 mod grants;
 mod tokens;
 

@@ -41,6 +41,7 @@ impl Balancing for MemorySwarm {
                 verdict,
                 reason: reason.map(str::to_owned),
                 hook: "socket".to_owned(),
+                exit: None,
                 protocol: "tcp".to_owned(),
                 source: FlowEnd { task: Some("probe.1.abc".to_owned()), ..end("probe", 0) },
                 destination,

@@ -27,14 +27,15 @@ use shoal_decisions::{
     protection::Omission, slow_start_warning, too_old,
 };
 use shoal_images::Reference;
-use shoal_labels::{ALLOW_TO, CANARY_HEADER, CANARY_OF, WATCH};
+use shoal_labels::{ALLOW_TO, CANARY_HEADER, CANARY_OF, EGRESS_VIA, WATCH};
 use shoal_model::{
     ControlCall, HTTP_PORTS_LABEL, INTERFACE_OPTIONS, LogSelector, Service, ServiceOptions,
     attachments, docker,
+    exits::Via,
     gojson::Parsed,
     has_egress_policy,
     previews::{Preview, Replaces},
-    replicas_of, scaling_warnings,
+    replicas_of, scaling_warnings, uses_routing_mesh,
 };
 use shoal_policy::Policy;
 use std::collections::BTreeSet;
@@ -95,6 +96,7 @@ async fn create(
     warnings.extend(ports_kept(&ctx.daemon.hostname, &ctx.containers.published_ports(), &spec));
     warnings.extend(ctx.read(|state| not_granted(state, &spec))?);
     warnings.extend(labels::of_service(&spec, None)?);
+    check_exit(&ctx, None, &spec)?;
     warnings.extend(scaling_warnings(None, &spec));
     warnings.extend(reserved_name(&spec));
     warnings.extend(ctx.read(|state| hidden_domains(state, None, &spec))?);
@@ -143,6 +145,26 @@ fn first_list(present: &docker::ServiceSpec, new: &docker::ServiceSpec) -> Optio
             "label {ALLOW_TO}: running tasks lose their connections to the listed names, until they \
              look the names up again or are replaced (`service update --force`); to avoid this \
              for other services, set {WATCH}=egress first"
+        )
+    })
+}
+
+/// The leader checks this too, unless it is of 0.6.0. It would then accept the label and ignore it.
+fn check_exit(
+    ctx: &ApiContext,
+    present: Option<&docker::ServiceSpec>,
+    spec: &docker::ServiceSpec,
+) -> Result<(), ApiError> {
+    let checked = ctx.read(|state| shoal_decisions::exits::check(state, present, spec))?;
+    checked.map_err(|refusal| ApiError::bad(refusal.to_string()))
+}
+
+/// The warning for a service whose running tasks cannot reach the exit that it gets.
+fn first_exit(present: &docker::ServiceSpec, new: &docker::ServiceSpec) -> Option<String> {
+    (Via::of(new).is_some() && !uses_routing_mesh(present)).then(|| {
+        format!(
+            "label {EGRESS_VIA}: the tasks are replaced. Until then, the connections that should \
+             take the exit are rejected"
         )
     })
 }
@@ -366,6 +388,8 @@ async fn update(
         warnings.extend(ctx.read(|state| hidden_domains(state, Some(&present), &spec))?);
         warnings.extend(unverified(&present, &spec));
         warnings.extend(first_list(&present, &spec));
+        check_exit(&ctx, Some(&present), &spec)?;
+        warnings.extend(first_exit(&present, &spec));
         warnings.extend(changed_addresses(&present, &spec));
         warnings.extend(ctx.read(|state| {
             let warning = slow_start_warning(state, &id, &spec)?;

@@ -159,6 +159,9 @@ fn describe(flow: &Flow) -> String {
         (None, _, Some(reason)) => write!(text, " ({reason}) at {}", flow.hook),
         (None, ..) => Ok(()),
     };
+    if let Some(exit) = &flow.exit {
+        let _ = write!(text, " via {exit}");
+    }
     text
 }
 
@@ -191,6 +194,7 @@ mod tests {
             source: FlowEnd { task: Some("probe.1.a".into()), ..FlowEnd::default() },
             destination: FlowEnd { service: Some("web".into()), ..web },
             backend: None,
+            exit: None,
         }
     }
 
@@ -203,6 +207,12 @@ mod tests {
         };
         let flow = Flow { backend: Some(task), ..flow(Verdict::Forwarded) };
         assert_eq!(describe(&flow), "probe.1.a -> web:80 tcp FORWARDED to web.2.b on beta");
+    }
+
+    #[test]
+    fn an_outbound_connection_is_shown_with_its_exit() {
+        let flow = Flow { exit: Some("beta".into()), ..flow(Verdict::Forwarded) };
+        assert!(describe(&flow).ends_with(" tcp FORWARDED via beta"));
     }
 
     #[test]

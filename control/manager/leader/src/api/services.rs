@@ -220,6 +220,7 @@ fn check_against_others(
     crate::http::check_service(state, id, spec)?;
     validate::balancing(state, id, spec)?;
     validate::egress_policy(state, spec)?;
+    validate::exit(state, id, spec)?;
     shoal_decisions::check_policy_gaps(state, id, spec)
         .map_err(|gap| invalid(format!("{gap}: {}", shoal_decisions::PolicyGap::REMEDY)))?;
     validate::fixed_addresses(state, id, spec)?;

@@ -24,7 +24,7 @@ mod size;
 mod wildcards;
 
 pub(crate) use balancing::balancing;
-pub(crate) use egress::egress_policy;
+pub(crate) use egress::{egress_policy, exit};
 pub(crate) use fixed_addresses::fixed_addresses;
 pub(crate) use network::network;
 pub(crate) use size::size;

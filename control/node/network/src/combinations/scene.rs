@@ -2,13 +2,14 @@
 use crate::{
     PortBinding,
     checks::KnownResults,
+    exits::tests::{exit_at, tables_of},
     tables::{
         Endpoints, NodeLinks, backends, lb_table, requests,
         tests::{attached_endpoint, node, table, task},
     },
 };
 use shoal_labels::{self as labels, FrontendKind};
-use shoal_lb::{Contents, HttpPorts, contents, id};
+use shoal_lb::{Contents, HttpPorts, contents, exit_way, id};
 use shoal_model::{
     NetAddresses, NodeTable, ServiceOptions, TableService,
     checks::{CheckResult, TaskResults},
@@ -45,10 +46,11 @@ pub(super) enum Feature {
     CanaryClients,
     Group,
     MemberPolicy,
+    Exit,
 }
 
 impl Feature {
-    pub(super) const ALL: [Feature; 15] = [
+    pub(super) const ALL: [Feature; 16] = [
         Feature::Algorithm,
         Feature::Affinity,
         Feature::PreferLocal,
@@ -64,6 +66,7 @@ impl Feature {
         Feature::CanaryClients,
         Feature::Group,
         Feature::MemberPolicy,
+        Feature::Exit,
     ];
 
     /// The label that it stands for in the declarations.
@@ -98,6 +101,7 @@ impl Feature {
             Feature::Single => (labels::CHECK_SINGLE, "true"),
             Feature::Policy => (labels::ALLOW_FROM, "web"),
             Feature::Group => (labels::GROUP, "db"),
+            Feature::Exit => (labels::EGRESS_VIA, "node2"),
             Feature::Canary
             | Feature::CanaryPolicy
             | Feature::CanaryClients
@@ -186,6 +190,7 @@ impl Scene<'_> {
         main.tasks[1].slot = 2;
         main.tasks.retain(|_| self.tasks != Tasks::None);
         main.options = options(own.clone());
+        main.options.exit = self.has(Feature::Exit).then(|| Box::new(exit_at("node2", "n2")));
         let vip = |v4: [u8; 4]| NetAddresses {
             network_id: "app".into(),
             v4: v4.into(),
@@ -238,6 +243,18 @@ impl Scene<'_> {
             known.handle_results(node, TASKS.iter().map(result).collect());
         }
         known
+    }
+
+    /// Whether the local task's traffic goes to its exit, and the exit lets the other task's out. That
+    /// must not depend on whether they serve.
+    pub(super) fn uses_exit(&self) -> bool {
+        let mut table = self.table();
+        let local = Endpoints::from([("local".to_owned(), attached_endpoint())]);
+        let sends = tables_of(&table, &node(), &local, "node2").kernel.tasks[&id("local")];
+        table.services[0].options.exit = Some(Box::new(exit_at("node1", "n1")));
+        let callers = tables_of(&table, &node(), &local, "node1").kernel.callers;
+        sends.is_some_and(|exit| exit.way == exit_way::REMOTE)
+            && callers.values().map(|caller| caller.sender.task).eq([id("far")])
     }
 
     pub(super) fn outcome(&self) -> Outcome {

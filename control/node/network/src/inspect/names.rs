@@ -2,7 +2,7 @@
 use crate::tables::{Endpoints, NodeLinks};
 use shoal_dns::RefusedName;
 use shoal_lb::{Event, EventHook, EventSource, EventVerdict, id};
-use shoal_model::{Flow, FlowEnd, NodeTable, Timestamp, Verdict};
+use shoal_model::{Flow, FlowEnd, NodeTable, Timestamp, Verdict, exits::Via};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
@@ -19,8 +19,16 @@ pub(crate) struct Names {
     namespaces: BTreeMap<u64, FlowEnd>,
     /// Services by protocol and published port.
     ports: BTreeMap<(u8, u16), String>,
+    /// The exits of services, by the services' names.
+    exits: BTreeMap<String, NamedExit>,
     /// The node's own addresses.
     own: Vec<IpAddr>,
+    hostname: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct NamedExit {
+    via: Via,
     hostname: String,
 }
 
@@ -52,6 +60,12 @@ impl Names {
             for vip in service.all_vips() {
                 let end = FlowEnd { service: Some(service.name.clone()), ..FlowEnd::default() };
                 names.add(vip, &end);
+            }
+            if let Some(exit) = &service.options.exit
+                && let Some(hostname) = nodes.get(exit.node_id.as_str())
+            {
+                let named = NamedExit { via: exit.via.clone(), hostname: (*hostname).to_owned() };
+                names.exits.insert(service.name.clone(), named);
             }
             for port in service.all_ports() {
                 names.ports.insert((port.protocol, port.published), service.name.clone());
@@ -102,10 +116,18 @@ impl Names {
             reason: event.reason.map(str::to_owned),
             hook: hook(event.hook).to_owned(),
             protocol: protocol(event.protocol),
+            exit: self.exit(&source, &destination),
             source,
             destination,
             backend: event.task.map(|task| self.tasks.get(&task).cloned().unwrap_or_default()),
         }
+    }
+
+    /// The node through which a flow leaves, if it is a task's to a destination that takes an exit.
+    fn exit(&self, source: &FlowEnd, destination: &FlowEnd) -> Option<String> {
+        let exit = self.exits.get(source.service.as_ref()?)?;
+        let address = destination.address.filter(|address| !self.own.contains(address))?;
+        (destination.service.is_none() && exit.via.covers(address)).then(|| exit.hostname.clone())
     }
 
     /// Converts a query that a name server has refused at `time`.
@@ -116,6 +138,7 @@ impl Names {
             reason: Some(query.reason.as_str().to_owned()),
             hook: "resolver".to_owned(),
             protocol: "dns".to_owned(),
+            exit: None,
             source: self.tasks.get(&id(&query.task)).cloned().unwrap_or_default(),
             destination: FlowEnd { name: Some(query.name.clone()), ..FlowEnd::default() },
             backend: None,

@@ -310,10 +310,21 @@ impl Tracer<'_> {
                     Some(task) => {
                         format!("on its way to {task} on {node}, where you can trace the rest")
                     }
+                    None if self.takes_exit() => {
+                        format!("on its way to the exit {node}, whose routes and firewall apply")
+                    }
                     None => format!("on its way to {node}, where you can trace the rest"),
                 }
             }
         }
+    }
+
+    /// Whether a task sends to the outside. If that enters the tunnel, it goes to the task's exit.
+    fn takes_exit(&self) -> bool {
+        let FlowTrace { source, destination, .. } = &self.answer;
+        source.task.is_some()
+            && destination.service.is_none()
+            && destination.node.as_deref() != Some(self.input.hostname)
     }
 
     fn stage(&mut self, program: &str, given: String, steps: Vec<String>) {
@@ -465,6 +476,7 @@ fn ends(
 fn model_names(table: &NodeTable) -> ModelNames {
     let mut names = ModelNames::default();
     table.networks.iter().for_each(|network| names.network(&network.id, &network.name));
+    table.peers.iter().for_each(|peer| names.node(peer.overlay.into(), &peer.hostname));
     let ingress = table.networks.iter().find(|network| network.ingress);
     for service in &table.services {
         names.service(&service.id, &service.name);

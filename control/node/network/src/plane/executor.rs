@@ -208,8 +208,7 @@ impl<'a> Executor<'a> {
                 update_net(plane, next, of_tasks).await.context("shoal net")?;
             }
             Step::EnforceEgress => {
-                block_in_place(|| plane.with_lb(|lb| lb.enforce_destinations(egress)))
-                    .context(POLICIES)?;
+                block_in_place(|| plane.enforce_egress(egress)).context(POLICIES)?;
             }
             Step::Plain => plane.update_plain(next).context("trusted subnets")?,
             Step::AddClientRules => {

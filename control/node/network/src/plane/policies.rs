@@ -1,14 +1,19 @@
 //! What the node's tasks may reach outside the cluster, and what watched services have done.
-use super::{Plane, inspection::now};
+use super::{Plane, inspection::now, requests::cgroup_of};
 use crate::{
+    exits::ExitStatus,
     inspect::{OutsideNames, observation},
     policies::PolicyTables,
 };
-use anyhow::Result;
-use shoal_lb::{AnswerKey, AnswerMaps, AnsweredName, id};
+use anyhow::{Context as _, Result};
+use shoal_lb::{AnswerKey, AnswerMaps, AnsweredName, EgressTable, EndedFlow, id};
+use shoal_links::{Connected, Transport};
 use shoal_model::{AssignedTask, is_guest};
 use shoal_policy::{Observation, SeenCaller};
-use std::collections::BTreeMap;
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 impl Plane {
     /// Sets the policies of the tasks' services. Call it before a task is attached.
@@ -20,6 +25,38 @@ impl Plane {
     /// [`Plane::set_table`].
     pub fn set_task_clients(&self, tasks: &[AssignedTask]) {
         self.core.change(|state| state.handle_task_clients(tasks));
+    }
+
+    /// The exits of the services that have tasks on this node.
+    pub fn exits(&self) -> Vec<ExitStatus> {
+        self.core.read().exit_tables().statuses
+    }
+
+    /// Puts the policies and exits in force. Closes the connections whose exit has changed, since one that
+    /// only waits for data would never notice.
+    pub(super) fn enforce_egress(&self, table: &EgressTable) -> Result<()> {
+        let mut table = Cow::Borrowed(table);
+        if table.exits.tasks.values().any(Option::is_some) {
+            let cgroup = cgroup_of(self.net_status().pid).context("the cgroup of shoal net")?;
+            let exits = table.to_mut().exits.tasks.values_mut().flatten();
+            exits.for_each(|exit| exit.name_server_cgroup = cgroup);
+        }
+        let ended = BTreeSet::from_iter(self.with_lb(|lb| lb.enforce_destinations(&table))?);
+        if ended.is_empty() {
+            return Ok(());
+        }
+        let local = self.core.read().local.clone();
+        for (task, endpoint) in &local {
+            let task = id(task);
+            let has_ended = |socket: &Connected| {
+                let flow = EndedFlow { task, local: socket.local, peer: socket.peer };
+                socket.transport == Transport::Tcp && ended.contains(&flow)
+            };
+            if ended.iter().any(|flow| flow.task == task) {
+                super::unresponsive::close_in(&endpoint.netns, "whose exit has changed", has_ended);
+            }
+        }
+        Ok(())
     }
 
     /// What this node has seen of a service, by its id. Blocks while it reads the maps.

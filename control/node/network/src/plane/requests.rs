@@ -255,7 +255,7 @@ impl Plane {
 }
 
 /// The id of a process's cgroup, which is the inode of its directory.
-fn cgroup_of(pid: u32) -> Result<u64> {
+pub(super) fn cgroup_of(pid: u32) -> Result<u64> {
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
     let path = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
     Ok(fs::metadata(cgroup_root().context("cgroup v2 is not mounted")?.join(path))?.ino())

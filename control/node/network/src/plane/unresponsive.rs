@@ -4,7 +4,7 @@ use shoal_common::boxed;
 use shoal_links::{Connected, LinksError, NetNs, Transport, destroy_sockets};
 use std::{
     collections::BTreeSet,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Once},
     time::Duration,
 };
@@ -102,31 +102,26 @@ impl Plane {
             is_stranded.unwrap_or_default()
         };
         for path in namespaces {
-            let closed = NetNs::open(&path)
-                .and_then(|netns| netns.run_in(|| destroy_sockets(unwanted)))
-                .and_then(|closed| closed);
-            match closed {
-                Ok(0) | Err(LinksError::NoNetNs { .. }) => {}
-                Ok(sockets) => {
-                    tracing::info!(
-                        netns = %path.display(), sockets,
-                        "closed sockets whose peer is gone"
-                    );
-                }
-                Err(error @ LinksError::NoDestroy) => {
-                    static LOGGED: Once = Once::new();
-                    LOGGED.call_once(|| {
-                        tracing::warn!(
-                            "connections to lost tasks stay open until TCP times out: {error}"
-                        );
-                    });
-                    return;
-                }
-                Err(error) => {
-                    tracing::warn!(netns = %path.display(), %error, "cannot close sockets");
-                }
-            }
+            close_in(&path, "whose peer is gone", unwanted);
         }
+    }
+}
+
+/// Closes the unwanted sockets of a network namespace. `which` describes them for the log.
+pub(super) fn close_in(path: &Path, which: &str, unwanted: impl Fn(&Connected) -> bool + Send) {
+    let closed = NetNs::open(path)
+        .and_then(|netns| netns.run_in(|| destroy_sockets(unwanted)))
+        .and_then(|closed| closed);
+    match closed {
+        Ok(0) | Err(LinksError::NoNetNs { .. }) => {}
+        Ok(sockets) => tracing::info!(netns = %path.display(), sockets, "closed sockets {which}"),
+        Err(error @ LinksError::NoDestroy) => {
+            static LOGGED: Once = Once::new();
+            LOGGED.call_once(|| {
+                tracing::warn!("connections to lost tasks stay open until TCP times out: {error}");
+            });
+        }
+        Err(error) => tracing::warn!(netns = %path.display(), %error, "cannot close sockets"),
     }
 }
 

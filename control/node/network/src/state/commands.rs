@@ -74,7 +74,7 @@ pub(crate) enum Step {
     LoosenEgress,
     /// Gives `shoal net` its peers and names.
     Net,
-    /// Puts the containers' new egress policies in force.
+    /// Puts the containers' new egress policies and exits in force.
     EnforceEgress,
     /// Writes the maps of the paths within trusted subnets.
     Plain,

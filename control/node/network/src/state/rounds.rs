@@ -412,7 +412,9 @@ impl NodeState {
 
     fn queue_steps(&mut self, in_force: &BTreeMap<u32, EgressPolicy>, now: Instant) {
         self.update_silence(now);
-        let policies = self.policies.tables(&self.local, in_force);
+        let mut policies = self.policies.tables(&self.local, in_force);
+        let exits = self.exit_tables();
+        policies.kernel.exits = exits.kernel;
         let next = Input {
             generation: self.generation,
             table: self.table_with_unlisted(),
@@ -420,6 +422,7 @@ impl NodeState {
             local: Arc::new(self.local.clone()),
             address: self.public_address.or_else(|| self.host_address()),
             policies: Arc::new(policies.names.clone()),
+            exit_users: Arc::new(exits.users),
         };
         let update = Arc::new(Update {
             next,

@@ -5,8 +5,8 @@ use aya::maps::Array;
 use proptest::{prelude::*, sample::Index};
 use shoal_lb::model::{Arrival, Memory, Names, Program, Route, RunContext, Trace, Verdict, handle};
 use shoal_maps::{
-    Address, Affinity, Attempt, CountedTask, EjectedKey, Ejection, FROM_TASK, Flow, FlowKey,
-    FragmentPorts, GENEVE_PORT, LOOPBACK_IFINDEX, Resolved,
+    Address, Affinity, Attempt, CountedTask, EjectedKey, Ejection, FROM_EXIT_VNI, FROM_TASK, Flow,
+    FlowKey, FragmentPorts, GENEVE_PORT, LOOPBACK_IFINDEX, Resolved,
 };
 use shoal_packet_tests::{ACK, Family, Frame, Kind, Port, SYN, monotonic};
 
@@ -14,7 +14,7 @@ use super::{
     events::{Event, Packet, Reply},
     kernel::{Kernel, agrees},
     random_sequences::RandomSequences,
-    table::{NODES, RandomTable, VIPS, address},
+    table::{FAMILIES, NODES, RandomTable, TASKS, VIPS, address},
 };
 
 /// Maximum difference between the kernel's clock and the one read here: a timer tick, ns.
@@ -345,8 +345,12 @@ fn answer(port: Port, frame: &Frame, how: Reply) -> Option<Frame> {
         // The other node's answer travels the same way, for the client that came in here.
         let (vni, inner) = frame.inner();
         let answer = answer(Port::Outside, &inner, how).filter(|_| vni & !FROM_TASK != 0)?;
-        // Errors do not name a task.
-        let vni = if matches!(answer.kind, Kind::Icmp { .. }) { 0 } else { FROM_TASK | vni };
+        let vni = match answer.kind {
+            _ if is_of_task(inner.source.ip()) => FROM_EXIT_VNI,
+            // Errors do not name a task.
+            Kind::Icmp { .. } => 0,
+            _ => FROM_TASK | vni,
+        };
         return Some(Frame::geneve(frame.destination.ip(), node, vni, &answer));
     }
     let kind = match (&frame.kind, how) {
@@ -361,8 +365,14 @@ fn answer(port: Port, frame: &Frame, how: Reply) -> Option<Frame> {
     Some(Frame { source: frame.destination, destination: frame.source, kind, ..frame.clone() })
 }
 
+fn is_of_task(source: IpAddr) -> bool {
+    let of_task =
+        |task| FAMILIES.map(|family| [0, 1, 2].map(|network| address(family, network, task)));
+    TASKS.flat_map(of_task).flatten().any(|own| own == source)
+}
+
 /// An ICMP error "port unreachable" about a packet.
-fn error(frame: &Frame) -> Frame {
+pub(super) fn error(frame: &Frame) -> Frame {
     let kind = Kind::Icmp { kind: if frame.source.is_ipv4() { [3, 3] } else { [1, 4] } };
     let (from, to) = (frame.destination.ip(), frame.source.ip());
     let ip = frame.ip();

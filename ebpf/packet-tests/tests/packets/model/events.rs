@@ -10,7 +10,9 @@ use shoal_lb::Algorithm;
 use shoal_maps::symptom;
 use shoal_packet_tests::{ACK, FIN, Family, Frame, Kind, Port, RST, SYN};
 
-use super::table::{FAMILIES, NODES, Options, PORTS, RandomTable, TASKS, VIPS, address};
+use super::table::{
+    ExitOption, FAMILIES, NODES, Options, PORTS, RandomTable, TASKS, VIPS, address,
+};
 
 /// An event.
 #[derive(Clone, Debug)]
@@ -195,6 +197,11 @@ fn ends(family: Family) -> impl Strategy<Value = (Port, End, End, Option<(u8, u3
                 (Port::Tunnel, family.outside(a), family.outside(b), Some((from, vni)))
             }
         ),
+        // To this node as an exit. The first three keys are those of other nodes' tasks.
+        2 => (select(vec![5_u8, 6, 7, 2]), select(vec![9_u8, 9, 8, 1]), select(vec![NODES[1], NODES[2]]))
+            .prop_map(move |(task, to, from)| {
+                (Port::Tunnel, family.app(task), family.outside(to), Some((from, task.into())))
+            }),
     ];
     (addresses, high(), low()).prop_map(|((port, a, b, encapsulation), high, low)| {
         (port, (a, high), (b, low), encapsulation)
@@ -252,15 +259,29 @@ fn options() -> impl Strategy<Value = Options> {
     let policy = (subsequence(vec![0, 1, 2], 0..=3), any::<bool>());
     let (rarely, policy) =
         (|| proptest::bool::weighted(0.2), proptest::option::weighted(0.15, policy));
-    (algorithm, rarely(), rarely(), policy, any::<[bool; 3]>()).prop_map(
-        |(algorithm, affinity, prefer_local, policy, [has_destinations, watches, waits])| Options {
-            algorithm,
-            affinity,
-            prefer_local,
-            policy,
-            has_destinations,
-            watches,
-            waits,
+    let node =
+        proptest::option::weighted(0.9, select(vec![NODES[0], NODES[0], NODES[1], NODES[2]]));
+    let exit = (node, rarely(), rarely(), rarely()).prop_map(
+        |(node, is_silent, is_floating, has_prefixes)| ExitOption {
+            node,
+            is_silent,
+            is_floating,
+            has_prefixes,
+        },
+    );
+    let exit = proptest::option::weighted(0.4, exit);
+    (algorithm, rarely(), rarely(), policy, exit, any::<[bool; 3]>()).prop_map(
+        |(algorithm, affinity, prefer_local, policy, exit, [has_destinations, watches, waits])| {
+            Options {
+                exit,
+                algorithm,
+                affinity,
+                prefer_local,
+                policy,
+                has_destinations,
+                watches,
+                waits,
+            }
         },
     )
 }

@@ -45,6 +45,7 @@ impl Kernel {
         node.route_outside();
         shoal_packet_tests::ip(&format!("link set uplink mtu {}", super::table::UPLINK_MTU));
         node.tables.program("from_host");
+        node.tables.load_exit_programs();
         let mut maps = Maps::take(&node.tables.object).expect("all maps");
         for (state, _, seconds) in CONNECTION_STATES {
             let timeout = u64::from(seconds) * 1_000_000_000;
@@ -93,6 +94,7 @@ impl Kernel {
         self.load(&world.table(&self.links()));
         let (table, maps) = (world.egress(&self.links()), &mut self.maps.destinations);
         maps.loosen(&table).and_then(|()| maps.tighten(&table)).expect("written");
+        maps.set_exits(&table.exits).expect("written");
         let value = Resolved { until: monotonic() + RESOLVED_LIFETIME / 2, name: 1 };
         for (service, family) in SERVICES.iter().flat_map(|s| FAMILIES.map(|f| (id(s), f))) {
             for address in [family.outside(1).into(), family.outside(9).into()] {

@@ -1,8 +1,9 @@
 //! Random tables over few addresses, so that packets match them often.
 use shoal_lb::{
-    Algorithm, AllowedPort, BackendEntry, CanaryEntry, EgressInterfaceEntry, EgressPolicy,
-    EgressTable, EndpointEntry, IngressTaskEntry, LbTable, LocalVeth, MasqueradeSettings,
-    NodeSettings, PolicyEntry, PortEntry, Protocol, ServiceEntry, VipEntry,
+    Address, Algorithm, AllowedPort, BackendEntry, CanaryEntry, EgressInterfaceEntry, EgressPolicy,
+    EgressTable, Endpoint, EndpointEntry, Exit, ExitCaller, ExitTable, IngressTaskEntry, LbTable,
+    LocalVeth, MasqueradeSettings, NodeSettings, PolicyEntry, PortEntry, Protocol, ServiceEntry,
+    VipEntry, exit_way,
 };
 use shoal_packet_tests::{Family, host_mac, local_mac};
 use std::net::IpAddr;
@@ -59,6 +60,19 @@ pub(crate) struct Options {
     pub(crate) watches: bool,
     /// Whether its connections wait for [`WAIT_SECONDS`].
     pub(crate) waits: bool,
+    pub(crate) exit: Option<ExitOption>,
+}
+
+/// Where a service's outbound traffic leaves.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ExitOption {
+    /// One of [`NODES`]. `None`: no node is the exit.
+    pub(crate) node: Option<u8>,
+    pub(crate) is_silent: bool,
+    /// Whether the source must be the second IPv4 address of this node.
+    pub(crate) is_floating: bool,
+    /// Whether only host 9 outside is reached through it.
+    pub(crate) has_prefixes: bool,
 }
 
 pub(crate) const WAIT_SECONDS: u8 = 120;
@@ -187,6 +201,44 @@ impl RandomTable {
                 table.allow(service, (family.outside(0), family.bits()), 8_080);
             }
         }
+        table.exits = self.exits();
+        table
+    }
+
+    fn exits(&self) -> ExitTable {
+        let mut table = ExitTable::default();
+        let listed = FAMILIES.map(|family| family.outside(9));
+        let listed = listed.map(|host| (host, if host.is_ipv4() { 32 } else { 128 }));
+        let of_node = |node| Address::from(Family::V4.ingress(node));
+        for task in TASKS {
+            let hash = shoal_lb::id(&id(task));
+            let is_local = node_of(task) == NODES[0];
+            table.tasks.extend(is_local.then_some((hash, None)));
+            let Some(exit) = self.options[usize::from(task) % 3].exit else { continue };
+            let prefixes = table.add_prefixes(if exit.has_prefixes { &listed } else { &[] });
+            let source =
+                if exit.is_floating { Family::V4.outside(2).into() } else { Address::NONE };
+            let way = match exit.node {
+                None => exit_way::CLOSED,
+                Some(node) if node == NODES[0] => exit_way::HERE,
+                Some(_) if exit.is_silent => exit_way::SILENT,
+                Some(_) => exit_way::REMOTE,
+            };
+            let key = u32::from(task);
+            if is_local {
+                let node = exit.node.map_or(Address::NONE, of_node);
+                table.tasks.insert(
+                    hash,
+                    Some(Exit { node, source, prefixes, key, way, ..Exit::default() }),
+                );
+            } else if way == exit_way::HERE {
+                let sender = Endpoint { task: hash, ..Endpoint::default() };
+                table.callers.insert(
+                    key,
+                    ExitCaller { sender, node: of_node(node_of(task)), source, prefixes },
+                );
+            }
+        }
         table
     }
 
@@ -199,6 +251,7 @@ impl RandomTable {
                 ifindex,
                 mac,
                 host_mac,
+                has_exit: false,
                 outbound: self.open,
                 host_route: task == 3,
             })

@@ -265,6 +265,12 @@ entries! {
             fix: "Free the address, or choose an unused one in the network's subnet.",
             guide: "network/overlay-and-dns.md#static-ip-addresses",
         }
+        ExitUnavailable {
+            meaning: "A service's outbound connections or DNS queries are rejected, because the exit \
+                that its label names is missing, down, or cannot serve it.",
+            fix: "Start or upgrade the node that the finding names, or specify another exit.",
+            guide: "network/egress.md#when-the-exit-is-unavailable",
+        }
         NameAmbiguous {
             meaning: "A short name resolves to services of several stacks that share a network \
                 with the caller.",

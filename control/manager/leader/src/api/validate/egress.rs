@@ -1,9 +1,9 @@
-//! Checks the labels that limit or watch a service's connections to the outside. What would get around
+//! Checks the labels that limit, watch or direct a service's connections to the outside. What would get around
 //! them is refused.
 use super::{Verdict, check};
 use crate::error::invalid;
 use shoal_decisions::unfiltered_network;
-use shoal_labels::{ALLOW_TO, PRIVILEGED, WATCH};
+use shoal_labels::{ALLOW_TO, EGRESS_VIA, PRIVILEGED, WATCH};
 use shoal_model::{Privileges, State, attachments, docker, own_resolvers};
 use shoal_policy::Policy;
 use std::net::SocketAddr;
@@ -15,6 +15,31 @@ pub(crate) fn egress_policy(state: &State, spec: &docker::ServiceSpec) -> Verdic
     let policy = Policy::parse(|name| spec.labels.as_ref()?.get(name)).map_err(invalid)?;
     let Some(policy) = policy else { return Ok(()) };
     let label = if policy.watches { WATCH } else { ALLOW_TO };
+    check_no_bypass(state, spec, label)?;
+    for resolver in own_resolvers(spec).filter(|_| !policy.watches) {
+        check(
+            policy.allowed.has_address(resolver, DNS),
+            format_args!(
+                "label {ALLOW_TO}: the list is missing the service's DNS server. Add {}, which \
+                 can then be asked for any name, or use the host's resolvers",
+                SocketAddr::new(resolver, DNS)
+            ),
+        )?;
+    }
+    Ok(())
+}
+
+/// `id` is that of the service, if it exists already.
+pub(crate) fn exit(state: &State, id: Option<&str>, spec: &docker::ServiceSpec) -> Verdict {
+    if !spec.labels.as_ref().is_some_and(|labels| labels.contains_key(EGRESS_VIA)) {
+        return Ok(());
+    }
+    let present = id.and_then(|id| state.services.get(id)).map(|service| &service.spec);
+    shoal_decisions::exits::check(state, present, spec).map_err(invalid)?;
+    check_no_bypass(state, spec, EGRESS_VIA)
+}
+
+fn check_no_bypass(state: &State, spec: &docker::ServiceSpec, label: &str) -> Verdict {
     for attachment in attachments(spec) {
         if let Some(name) = unfiltered_network(state, attachment) {
             return Err(invalid(format!(
@@ -27,18 +52,7 @@ pub(crate) fn egress_policy(state: &State, spec: &docker::ServiceSpec) -> Verdic
     check(
         !template.is_some_and(|task| Privileges::of(task).is_ok_and(|asked| asked.privileged)),
         format_args!("label {label}: a task with {PRIVILEGED} can bypass it; remove one of them"),
-    )?;
-    for resolver in own_resolvers(spec).filter(|_| !policy.watches) {
-        check(
-            policy.allowed.has_address(resolver, DNS),
-            format_args!(
-                "label {ALLOW_TO}: the list is missing the service's DNS server. Add {}, which \
-                 can then be asked for any name, or use the host's resolvers",
-                SocketAddr::new(resolver, DNS)
-            ),
-        )?;
-    }
-    Ok(())
+    )
 }
 
 #[cfg(test)]

@@ -2,15 +2,15 @@
 use super::{Verdict, check};
 use crate::error::invalid;
 use shoal_labels::{
-    ALLOW_CLIENTS, ALLOW_FROM, ALLOW_TO, DENY_CLIENTS, NETWORK_OF, NETWORK_WAIT, PLACEMENT_GROUP,
-    PLACEMENT_HOME, WATCH,
+    ALLOW_CLIENTS, ALLOW_FROM, ALLOW_TO, DENY_CLIENTS, EGRESS_VIA, NETWORK_OF, NETWORK_WAIT,
+    PLACEMENT_GROUP, PLACEMENT_HOME, WATCH,
 };
 use shoal_model::{
     NodeNetwork, PlacementGroup, SharedNetwork, attachments, borrowed_labels, docker,
 };
 
 /// Policies apply to a namespace, so only those of its owner have an effect.
-const POLICIES: [&str; 5] = [ALLOW_FROM, ALLOW_TO, WATCH, ALLOW_CLIENTS, DENY_CLIENTS];
+const POLICIES: [&str; 6] = [ALLOW_FROM, ALLOW_TO, EGRESS_VIA, WATCH, ALLOW_CLIENTS, DENY_CLIENTS];
 
 pub(super) fn labels(
     spec: &docker::ServiceSpec,
