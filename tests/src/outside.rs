@@ -35,6 +35,8 @@ pub struct Outside(Arc<Mutex<Visits>>);
 pub struct Visits {
     /// Names that the resolver was asked for, without the final dot.
     pub names: BTreeSet<String>,
+    /// The addresses that asked it.
+    pub askers: BTreeSet<IpAddr>,
     /// Sender and destination of connections to the ports 80 and 81, and of datagrams to port 80 of
     /// [`Outside::FORBIDDEN`].
     pub arrivals: BTreeSet<(IpAddr, SocketAddr)>,
@@ -136,6 +138,7 @@ fn answer(socket: &UdpSocket, visits: &Mutex<Visits>) -> anyhow::Result<()> {
     let mut bytes = [0; 1_232];
     let (length, client) = socket.recv_from(&mut bytes)?;
     let query = Message::from_vec(&bytes[..length])?;
+    visits.lock().askers.insert(client.ip());
     let mut response = Message::response(query.metadata.id, OpCode::Query);
     response.metadata.recursion_available = true;
     for question in &query.queries {

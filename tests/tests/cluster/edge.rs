@@ -7,8 +7,8 @@ use crate::{
 use anyhow::ensure;
 use shoal_test_support::timing;
 use shoal_tests::{
-    Host, LbDrop, Node, OverlayDrop, Page, Repaired, RunningTask, Segment, WEB_IMAGE, address,
-    in_network_of, patiently, start_logging, wait_for,
+    Cluster, Host, LbDrop, Node, OverlayDrop, Page, Repaired, RunningTask, Segment, WEB_IMAGE,
+    address, in_network_of, patiently, start_logging, wait_for,
 };
 use std::{
     collections::BTreeSet,
@@ -166,6 +166,38 @@ fn a_node_of_a_release_keeps_its_ports_open_and_says_so() {
     wait_for_status(cluster.node(0), "installed with an earlier version", false);
 }
 
+/// The addresses of a VPN's two ends.
+pub(crate) struct Vpn {
+    pub(crate) own: IpAddr,
+    pub(crate) far: IpAddr,
+}
+
+/// Connects two hosts by wireguard-go, on interfaces with this number and an MTU of 1280. On `node`, only a
+/// routing rule leads there.
+pub(crate) fn start_vpn(cluster: &Cluster, index: usize, node: &Node, peer: &Node) -> Vpn {
+    let name = format!("vpn{index}");
+    let keys = [(); 2].map(|()| shell(node, "wg genkey"));
+    let (own, far) = (format!("100.90.{index}.1"), format!("100.90.{index}.2"));
+    let ends = [(node, &own, peer, &far), (peer, &far, node, &own)];
+    for (side, (host, address, other, others)) in ends.into_iter().enumerate() {
+        let log = cluster.directory().join(format!("{name}-{side}.log"));
+        start_logging(host.command("wireguard-go").args(["-f", &name]), &log).unwrap();
+        wait_for("wireguard-go", patiently(), || host.run(&["wg", "show", &name])?.ok()).unwrap();
+        let (private, theirs, at) = (&keys[side], &keys[1 - side], other.addr());
+        let table = if side == 0 { "table 52; ip rule add lookup 52" } else { "" };
+        shell(
+            host,
+            &format!(
+                "echo {private} | wg set {name} private-key /dev/stdin listen-port 4170{index} \
+                 peer $(echo {theirs} | wg pubkey) allowed-ips {others} endpoint {at}:4170{index}; \
+                 ip address add {address} dev {name}; ip link set {name} mtu 1280 up; \
+                 ip route add {others} dev {name} {table}"
+            ),
+        );
+    }
+    Vpn { own: own.parse().unwrap(), far: far.parse().unwrap() }
+}
+
 #[test]
 fn a_vpn_of_the_host_carries_published_ports_and_what_its_table_routes() {
     let cluster = cluster();
@@ -175,29 +207,9 @@ fn a_vpn_of_the_host_carries_published_ports_and_what_its_table_routes() {
     let peer = cluster.node(crate::fixture::SPARE);
     let _peer = Undo(peer, "ip link del vpn1; ip link del vpn2");
     for index in [1, 2] {
-        let (node, name) = (cluster.node(index), format!("vpn{index}"));
+        let node = cluster.node(index);
         let _undo = Undo(node, "ip link del vpn1; ip link del vpn2; ip rule del lookup 52");
-        let keys = [(); 2].map(|()| shell(node, "wg genkey"));
-        let (own, far) = (format!("100.90.{index}.1"), format!("100.90.{index}.2"));
-        let ends = [(node, &own, peer, &far), (peer, &far, node, &own)];
-        for (side, (host, address, other, others)) in ends.into_iter().enumerate() {
-            let log = cluster.directory().join(format!("{name}-{side}.log"));
-            start_logging(host.command("wireguard-go").args(["-f", &name]), &log).unwrap();
-            wait_for("wireguard-go", patiently(), || host.run(&["wg", "show", &name])?.ok())
-                .unwrap();
-            let (private, theirs, at) = (&keys[side], &keys[1 - side], other.addr());
-            let table = if side == 0 { "table 52; ip rule add lookup 52" } else { "" };
-            shell(
-                host,
-                &format!(
-                    "echo {private} | wg set {name} private-key /dev/stdin listen-port 4170{index} \
-                 peer $(echo {theirs} | wg pubkey) allowed-ips {others} endpoint {at}:4170{index}; \
-                 ip address add {address} dev {name}; ip link set {name} mtu 1280 up; \
-                 ip route add {others} dev {name} {table}"
-                ),
-            );
-        }
-        let (own, far): (IpAddr, IpAddr) = (own.parse().unwrap(), far.parse().unwrap());
+        let Vpn { own, far } = start_vpn(&cluster, index, node, peer);
         assert_eq!(seen_as(peer, (own, 8464).into()), far);
         if index == task.node {
             let site =

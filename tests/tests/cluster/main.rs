@@ -32,6 +32,7 @@ mod errors;
 mod events;
 mod examples;
 mod exchange;
+mod exits;
 mod far;
 mod faults;
 mod fields;

@@ -28,7 +28,7 @@ fn start() -> (Cluster, Outside) {
 }
 
 /// Whether a task gets a page. It needs no daemon.
-fn reaches(task: &RunningTask, host: &str) -> bool {
+pub(crate) fn reaches(task: &RunningTask, host: &str) -> bool {
     let mut fetch = task.command("nsenter").unwrap();
     fetch.args(["--target", &task.pid.to_string(), "--mount", "--root", "/bin/busybox"]);
     fetch.args([
@@ -44,7 +44,7 @@ fn reaches(task: &RunningTask, host: &str) -> bool {
     !fetch.output().unwrap().stdout.is_empty()
 }
 
-fn wait_until(task: &RunningTask, host: &str, is_reached: bool) {
+pub(crate) fn wait_until(task: &RunningTask, host: &str, is_reached: bool) {
     wait_for(host, patiently(), || {
         ensure!(reaches(task, host) == is_reached, "it is not so yet");
         Ok(())
@@ -53,7 +53,7 @@ fn wait_until(task: &RunningTask, host: &str, is_reached: bool) {
 }
 
 /// Does something again and again, until `check` returns.
-fn meanwhile<T>(act: impl Fn(u16) + Sync, check: impl FnOnce() -> T) -> T {
+pub(crate) fn meanwhile<T>(act: impl Fn(u16) + Sync, check: impl FnOnce() -> T) -> T {
     struct Over<'a>(&'a AtomicBool);
     impl Drop for Over<'_> {
         fn drop(&mut self) {
