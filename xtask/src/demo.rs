@@ -35,9 +35,9 @@ pub(crate) fn bench(
             || is_start
             || runs_kernel("nodes")
             || name == "overlay" && part.as_deref() == Some("disturbed")
-            || ["scale", "change", "databases"].contains(&name),
-        "only `control start`, `kernel nodes`, `overlay disturbed`, `scale`, `change` and \
-         `databases` take --earlier"
+            || ["scale", "change", "databases", "egress"].contains(&name),
+        "only `control start`, `kernel nodes`, `overlay disturbed`, `scale`, `change`, \
+         `databases` and `egress` take --earlier"
     );
     let runs_daemons =
         name == "overlay" && matches!(part.as_deref(), Some("nat" | "lines" | "disturbed"));
@@ -47,9 +47,10 @@ pub(crate) fn bench(
             || is_trouble
             || is_start
             || runs_daemons
-            || ["change", "footprint", "databases", "dns", "nodes", "runtime"].contains(&name),
-        "only `change`, `footprint`, `databases`, `dns`, `nodes`, `runtime`, `control start`, \
-         `lb trouble`, `overlay nat`, `overlay lines` and `overlay disturbed` take --program"
+            || ["change", "footprint", "databases", "dns", "egress", "nodes", "runtime"]
+                .contains(&name),
+        "only `change`, `footprint`, `databases`, `dns`, `egress`, `nodes`, `runtime`, \
+         `control start`, `lb trouble`, `overlay nat`, `overlay lines` and `overlay disturbed` take --program"
     );
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.

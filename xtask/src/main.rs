@@ -171,7 +171,7 @@ enum Task {
         /// measures what one more task costs a node, `failover` standby copies and floating addresses,
         /// `tokens` a list with a token, `footprint` what an idle node costs,
         /// `databases` readiness checks and waiting connections, `nodes` many real daemons,
-        /// `egress` traffic to the outside with a list of allowed names
+        /// `egress` traffic to the outside with a list of allowed names, and through an exit
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss`, `writes` or `start`, of `lb`
         /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host`, `mesh` or `trouble`, of `overlay`
@@ -203,11 +203,11 @@ enum Task {
         /// Of `kernel apps` or `kernel nodes`: only some of `vxlan`, `engine`, `default`, `trusted` and `earlier`
         #[arg(long, value_name = "SIDE,…")]
         sides: Option<String>,
-        /// Of `control start`, `kernel nodes`, `overlay disturbed`, `scale`, `change` or `databases`: compare with the last
-        /// release, or with this commit or program
+        /// Of `control start`, `kernel nodes`, `overlay disturbed`, `scale`, `change`, `databases` or `egress`: compare
+        /// with the last release, or with this commit or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
-        /// Of `change`, `footprint`, `databases`, `dns`, `nodes`, `runtime`, `control start`, `lb trouble`,
+        /// Of `change`, `footprint`, `databases`, `dns`, `egress`, `nodes`, `runtime`, `control start`, `lb trouble`,
         /// `overlay nat`, `lines` or `disturbed`: measure this program instead of building one
         #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,

@@ -1,5 +1,7 @@
 //! Traffic to the outside from a service with 1,000 allowed names, compared with one without a policy on the
-//! same node.
+//! same node. Also traffic through an exit.
+
+mod exits;
 
 use crate::{
     report::Row,
@@ -13,8 +15,9 @@ use std::{
     env,
     fs::File,
     io::{Read as _, Write as _},
-    net::{SocketAddr, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpStream},
     os::fd::AsFd as _,
+    process::{Child, Command},
     thread,
 };
 
@@ -27,47 +30,73 @@ const THROUGHPUT_AIM: f64 = 0.99;
 const CALLS: usize = 50;
 
 pub(crate) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
+    let mut rows = allowlist(quick)?;
+    rows.extend(exits::run(quick)?);
+    Ok(rows)
+}
+
+/// A server that accepts connections, and one that receives transfers.
+struct Servers(Vec<Child>);
+
+impl Servers {
+    /// `program` runs this program at their place.
+    fn start(program: impl Fn() -> anyhow::Result<Command>) -> anyhow::Result<Servers> {
+        let roles =
+            [format!("accept {ACCEPT_PORT}"), format!("answer {TRANSFER_PORT} {TRANSFER_BYTES}")];
+        let started = roles.iter().map(|role| Ok(program()?.args(role.split(' ')).spawn()?));
+        started.collect::<anyhow::Result<_>>().map(Servers)
+    }
+
+    fn stop(self) -> anyhow::Result<()> {
+        for mut server in self.0 {
+            server.kill()?;
+            server.wait()?;
+        }
+        Ok(())
+    }
+}
+
+/// Runs a measurement in the namespaces of two tasks, which it gets in either order. Returns the rates in
+/// the order of the tasks.
+fn both_namespaces(
+    tasks: [&RunningTask; 2],
+    in_order: bool,
+    measure: impl FnOnce(&[File; 2]) -> anyhow::Result<Vec<f64>> + Send + 'static,
+) -> anyhow::Result<[f64; 2]> {
+    let open = |task: &RunningTask| File::open(format!("/proc/{}/ns/net", task.pid));
+    let mut namespaces = [open(tasks[0])?, open(tasks[1])?];
+    namespaces.rotate_left(usize::from(!in_order));
+    // A thread of its own, since it changes between the namespaces.
+    let mut rates =
+        thread::spawn(move || measure(&namespaces)).join().ok().context("a panic")??;
+    rates.rotate_left(usize::from(!in_order));
+    Ok([rates[0], rates[1]])
+}
+
+fn allowlist(quick: bool) -> anyhow::Result<Vec<Row>> {
     let runs = if quick { 1 } else { 21 };
     let cluster = Cluster::builder().nodes(1).clients(1).swarm().start()?;
     cluster.load_image(&web_image()?)?;
     let _outside = Outside::start(&cluster)?;
     cluster.node(0).set_resolver(Outside::resolver())?;
-    let mut servers = Vec::new();
-    for role in
-        [format!("accept {ACCEPT_PORT}"), format!("answer {TRANSFER_PORT} {TRANSFER_BYTES}")]
-    {
-        servers.push(cluster.client(0).command(env::current_exe()?).args(role.split(' ')).spawn()?);
-    }
-    let tasks = start_services(&cluster)?;
-    let both = || -> anyhow::Result<[File; 2]> {
-        let open = |task: &RunningTask| File::open(format!("/proc/{}/ns/net", task.pid));
-        Ok([open(&tasks[0])?, open(&tasks[1])?])
+    let servers = Servers::start(|| Ok(cluster.client(0).command(env::current_exe()?)))?;
+    let [listed, free] = start_services(&cluster)?;
+    // Each has half of the sites, so that the two never compete for a source port.
+    let site = |index: usize, call: u16| {
+        Outside::site(call.wrapping_mul(2) % Outside::SITES + u16::from(index == 1))
     };
-    // A thread of its own, since it changes between the containers' namespaces.
-    let measure = |act: fn(&[File; 2]) -> anyhow::Result<Vec<f64>>, ours_first: bool| {
-        let mut namespaces = both()?;
-        namespaces.rotate_left(usize::from(!ours_first));
-        let mut rates =
-            thread::spawn(move || act(&namespaces)).join().ok().context("a panic")??;
-        rates.rotate_left(usize::from(!ours_first));
-        Ok([rates[0], rates[1]])
+    let connect =
+        |first| both_namespaces([&listed, &free], first, move |both| connections(both, site));
+    let transfer = |first| {
+        both_namespaces([&listed, &free], first, |both| throughput(both, [Outside::site(1); 2]))
     };
-    wait_for("the servers", patiently(), || {
-        measure(connections, true).and(measure(throughput, true))
-    })?;
+    wait_for("the servers", patiently(), || connect(true).and(transfer(true)))?;
     let what = |what| format!("{what} to the outside, {NAMES} allowed names; peer: no policy");
     let rows = vec![
-        compare(what("TCP connections"), "1/s", CONNECTIONS_AIM, runs, |first| {
-            measure(connections, first)
-        })?,
-        compare(what("TCP throughput"), "Gbit/s", THROUGHPUT_AIM, 2 * runs - 1, |first| {
-            measure(throughput, first)
-        })?,
+        compare(what("TCP connections"), "1/s", CONNECTIONS_AIM, runs, connect)?,
+        compare(what("TCP throughput"), "Gbit/s", THROUGHPUT_AIM, 2 * runs - 1, transfer)?,
     ];
-    for mut server in servers {
-        server.kill()?;
-        server.wait()?;
-    }
+    servers.stop()?;
     let left = cluster.remove();
     ensure!(left.0.is_empty(), "not removed: {}", left.0.join(", "));
     Ok(rows)
@@ -100,26 +129,28 @@ fn enter(namespace: &File) -> anyhow::Result<()> {
     Ok(move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?)
 }
 
-/// Connections per second from each namespace. Each has half of the sites, so that the two never
-/// compete for a source port.
-fn connections(namespaces: &[File; 2]) -> anyhow::Result<Vec<f64>> {
+/// Connections per second from each namespace. `server` takes the namespace's index and the number of
+/// the call.
+fn connections(
+    namespaces: &[File; 2],
+    server: impl Fn(usize, u16) -> Ipv4Addr,
+) -> anyhow::Result<Vec<f64>> {
     let (mut present, mut calls) = (None, 0_u16);
     in_turn(1, namespaces.len(), Turn::of(CALLS), |index| {
         if present.replace(index) != Some(index) {
             enter(&namespaces[index])?;
         }
-        calls = calls.wrapping_add(2);
-        let site = Outside::site(calls % Outside::SITES + u16::from(index == 1));
-        traffic::wait_for_close(TcpStream::connect((site, ACCEPT_PORT))?)
+        calls = calls.wrapping_add(1);
+        traffic::wait_for_close(TcpStream::connect((server(index, calls), ACCEPT_PORT))?)
     })
 }
 
 /// Gbit/s from each namespace, on one connection each.
-fn throughput(namespaces: &[File; 2]) -> anyhow::Result<Vec<f64>> {
+fn throughput(namespaces: &[File; 2], servers: [Ipv4Addr; 2]) -> anyhow::Result<Vec<f64>> {
     let mut streams = Vec::new();
-    for namespace in namespaces {
+    for (namespace, server) in namespaces.iter().zip(servers) {
         enter(namespace)?;
-        streams.push(TcpStream::connect(SocketAddr::from((Outside::site(1), TRANSFER_PORT)))?);
+        streams.push(TcpStream::connect(SocketAddr::from((server, TRANSFER_PORT)))?);
         streams[streams.len() - 1].set_nodelay(true)?;
     }
     let request = vec![1; TRANSFER_BYTES];

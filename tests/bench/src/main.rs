@@ -73,7 +73,7 @@ enum Bench {
         /// Run only this part
         part: Option<dns::Part>,
     },
-    /// Connections and throughput to the outside with 1,000 allowed names, compared with no policy
+    /// Connections and throughput to the outside with 1,000 allowed names, compared with no policy, and through an exit
     Egress,
     /// Standby copies and floating addresses (directory: SHOAL_POSTGRES)
     Failover {
