@@ -7,3 +7,13 @@ services:
         shoal.http.host: site.internal
       placement:
         constraints: [node.labels.site == home]
+  feed:
+    image: curlimages/curl:8.11.1
+    entrypoint:
+      - sh
+      - -c
+      - while sleep 3600; do curl -fsS web | curl -fsS --data-binary @- https://partner.example; done
+    depends_on: [web]
+    deploy:
+      labels:
+        shoal.egress.via: node1

@@ -14,8 +14,8 @@ use std::{fs, path::Path};
 const TESTS: &str = env!("CARGO_MANIFEST_DIR");
 const WEB_APP: &str = include_str!("../../../docs/examples/web-app/README.md");
 /// Commands that a reader repeats until the cluster has caught up.
-const REPEATABLE: [&str; 5] =
-    ["service exec", "service ps", "certificates", "shoal status", "volume rm"];
+const REPEATABLE: [&str; 6] =
+    ["service exec", "node inspect", "service ps", "certificates", "shoal status", "volume rm"];
 
 /// A service that runs a script of the directory `examples`. It has this machine's programs, and the
 /// unpacked `packages` at `/opt/0`, `/opt/1` and so on.

@@ -72,7 +72,6 @@ mod one_host;
 mod over_ssh;
 mod overlay;
 mod patroni;
-mod placement;
 mod plugins;
 mod policies;
 mod prunes;

@@ -10,7 +10,13 @@ use shoal_tests::{
     Node, RunningTask, Segment, Sites, WEB_IMAGE, address, earlier_program, http_get,
     in_network_of, patiently, wait_for, web_image,
 };
-use std::{fs, path::Path, thread::sleep, time::Duration};
+use std::{
+    fs,
+    net::{TcpListener, TcpStream},
+    path::Path,
+    thread::sleep,
+    time::Duration,
+};
 
 const MANUAL: &str = include_str!("../../../docs/examples/home-server/README.md");
 const COPIES: &str = "shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.State}}'";
@@ -304,14 +310,24 @@ fn workers_with_one_address_family_follow_a_new_leader_and_take_calls_from_any_m
 }
 
 /// Follows the home server's page until the site runs.
-fn deploy_home_server() -> Sites {
-    let sites = Sites::start(&[Public, DoubleNat]).unwrap();
+fn deploy_home_server(sites: &Sites) {
     sites.load_image(&web_image().unwrap()).unwrap();
-    copy(sites.node(0), "home-server", &serde_json::json!({ "web": stand_in("whoami-http", &[]) }));
+    let mut any = stand_in("whoami-http", &[]);
+    any["stop_signal"] = "SIGKILL".into();
+    copy(sites.node(0), "home-server", &serde_json::json!({ "web": any, "feed": any }));
     let (deployment, _) = split(MANUAL, "Unplug the line");
     follow(sites.nodes(), deployment, str::to_owned);
     assert_eq!(sites.running_tasks("site_web").unwrap()[0].node, 1);
-    sites
+}
+
+fn call_partner_from_home(sites: &Sites) {
+    let feed = sites.running_tasks("site_feed").unwrap().remove(0);
+    assert_eq!(feed.node, 1);
+    let server = (address(Segment::Clients, 0).0, 443);
+    let listener = sites.client(0).in_network(|| TcpListener::bind(server)).unwrap().unwrap();
+    let connect = || Ok(in_network_of(feed.pid, || TcpStream::connect(server))??);
+    let _connection = wait_for("a connection to the partner", patiently(), connect).unwrap();
+    assert_eq!(listener.accept().unwrap().1.ip(), sites.node(0).addr());
 }
 
 fn visit_home_server(sites: &Sites) {
@@ -334,9 +350,26 @@ fn visit_home_server(sites: &Sites) {
 }
 
 #[test]
-fn the_manuals_home_server_sees_the_visitors_of_its_vps() {
-    let sites = deploy_home_server();
+fn the_manuals_home_server_sees_the_visitors_of_its_vps_and_leaves_from_there() {
+    let sites = Sites::start(&[Public, DoubleNat]).unwrap();
+    let _far = sites.delay(0, Duration::from_millis(10)).unwrap();
+    sites.node(0).set_resolver(shoal_tests::Outside::resolver()).unwrap();
+    deploy_home_server(&sites);
     visit_home_server(&sites);
+    call_partner_from_home(&sites);
+
+    let vps = sites.node(0);
+    let nodes = "shoal service ps -f desired-state=running --format '{{.Node}}' site_feed";
+    sh(
+        vps,
+        "shoal node update --availability pause node2; shoal service update -d --force site_feed",
+    );
+    sh_until(vps, nodes, "node1");
+    sh(vps, "shoal node update --availability active node2");
+    crate::status::advised(vps, "caller-far", "service site_feed")
+        .saying("ms from site_web on node2")
+        .follow("shoal service update --rebalance *", &[]);
+    sh_until(vps, nodes, "node2");
 }
 
 #[test]
