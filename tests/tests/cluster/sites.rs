@@ -369,7 +369,7 @@ fn the_manuals_home_server_sees_the_visitors_of_its_vps_and_leaves_from_there() 
     crate::status::advised(vps, "caller-far", "service site_feed")
         .saying("ms from site_web on node2")
         .follow("shoal service update --rebalance *", &[]);
-    sh_until(vps, nodes, "node2");
+    assert_eq!(sh(vps, nodes), "node2");
 }
 
 #[test]

@@ -62,6 +62,10 @@ impl ServiceView {
         if let Some(previous) = &service.previous_spec {
             out["PreviousSpec"] = specification(previous, defaults);
         }
+        // Not part of Docker's API.
+        if service.rebalance {
+            out["Rebalancing"] = true.into();
+        }
         out
     }
 

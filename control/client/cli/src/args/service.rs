@@ -315,7 +315,8 @@ pub struct ServiceUpdate {
     /// Rollback to previous specification
     #[arg(long = "rollback")]
     pub back: bool,
-    /// Move running tasks, one after the other, until they are spread evenly again
+    /// Move running tasks, one after the other, until they are spread evenly again, at the site of
+    /// the services that they call
     #[arg(long)]
     pub rebalance: bool,
     /// Add or update an environment variable

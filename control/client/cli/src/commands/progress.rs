@@ -99,7 +99,10 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
         let is_verified = shoal_labels::parse_flag(shoal_model::VERIFY_LABEL, label) == Ok(true);
         // Its tasks may all run long before their verdict.
         let is_on_probation = is_verified && state == "updating";
+        // Between two moves, all tasks run.
+        let is_rebalancing = service["Rebalancing"] == true;
         match state {
+            _ if is_rebalancing => printer.print("rebalance", "moving tasks".to_owned()),
             "updating" if is_verified => {
                 let step = message.strip_prefix("update in progress: ");
                 step.into_iter().for_each(|step| printer.print("verify", step.to_owned()));
@@ -134,7 +137,7 @@ async fn watch(change: Change, client: &Client, id: &str, quiet: bool) -> CliRes
                 printer.print(&position(&service, task), progress.to_owned());
             }
         }
-        if is_on_probation {
+        if is_on_probation || is_rebalancing {
             stable = None;
         } else if !progress.converged || undone {
             if stable.take().is_some() && !has_nodes_left {
