@@ -5,10 +5,12 @@ mod tests;
 use crate::{
     diagnosis::{NODE_LEFT, finding, list},
     liveness::applies_tables,
+    spec::network_of,
 };
+use ipnetwork::IpNetwork;
 use shoal_labels::EGRESS_VIA;
 use shoal_model::{
-    Fault, Finding, Node, ProtocolFeature, Service, Severity, State,
+    Fault, Finding, Network, Node, ProtocolFeature, Service, Severity, State, attachments,
     docker::ServiceSpec,
     exits::{EXIT_OPTION, ExitName, TableExit, Via, ViaError},
     floating::ADDRESSES,
@@ -44,7 +46,7 @@ impl NoExit {
     pub fn remedy(&self) -> &'static str {
         match self {
             NoExit::Unreadable(_) => "correct the label",
-            NoExit::UnknownNode(_) => "specify the host name or ID of a node",
+            NoExit::UnknownNode(_) => "specify the host name or full ID of a node",
             NoExit::Ambiguous(_) => "remove the former node, or specify the ID of the right one",
             NoExit::UnknownAddress(_) => "add that floating IP, or specify a node's host name",
             NoExit::NoHolder(_) => "start a node that can hold the address",
@@ -131,6 +133,25 @@ pub enum ExitRefusal {
     /// The label cannot be read.
     #[error("label {EGRESS_VIA}: {0}")]
     Unreadable(ViaError),
+    /// The prefix is of the other IP version than the floating IP.
+    #[error("label {EGRESS_VIA}: connections to {prefix} cannot have the address {address}")]
+    OtherVersion {
+        /// The prefix.
+        prefix: IpNetwork,
+        /// The floating IP.
+        address: IpAddr,
+    },
+    /// Packets to the prefix never leave the cluster.
+    #[error(
+        "label {EGRESS_VIA}: {prefix} is within the subnet of the network {network}, so its packets \
+         never leave the cluster; give that network another subnet"
+    )]
+    WithinNetwork {
+        /// The prefix.
+        prefix: IpNetwork,
+        /// The name of one of the service's networks.
+        network: String,
+    },
     /// The label names nothing that could be an exit.
     #[error("label {EGRESS_VIA}: {0}; {remedy}", remedy = .0.remedy())]
     NoExit(NoExit),
@@ -154,11 +175,54 @@ pub fn check(
     if let Some(manager) = state.managers().find(|manager| !knows_exits(manager)) {
         return Err(ExitRefusal::OldManager(manager.hostname().to_owned()));
     }
-    state.ingress().ok_or(ExitRefusal::NoIngress)?;
+    let ingress = state.ingress().ok_or(ExitRefusal::NoIngress)?;
+    let own = attachments(spec).iter().filter_map(|attachment| network_of(state, attachment));
+    let networks: Vec<&Network> = own.chain([ingress]).collect();
+    via.prefixes.iter().try_for_each(|prefix| check_prefix(*prefix, &via.exit, &networks))?;
     match exit_node(state, &via.exit) {
         Ok(_) | Err(NoExit::NoHolder(_)) => Ok(()),
         Err(missing) => Err(ExitRefusal::NoExit(missing)),
     }
+}
+
+/// Rejects a prefix to which no packet could take the exit.
+fn check_prefix(
+    prefix: IpNetwork,
+    exit: &ExitName,
+    networks: &[&Network],
+) -> Result<(), ExitRefusal> {
+    if let Some(address) = exit.source().filter(|source| source.is_ipv4() != prefix.is_ipv4()) {
+        return Err(ExitRefusal::OtherVersion { prefix, address });
+    }
+    let contains = |network: &&&Network| match prefix {
+        IpNetwork::V4(prefix) => prefix.is_subnet_of(network.subnet),
+        IpNetwork::V6(prefix) => network.subnet6.is_some_and(|subnet| prefix.is_subnet_of(subnet)),
+    };
+    match networks.iter().find(contains) {
+        Some(network) => Err(ExitRefusal::WithinNetwork { prefix, network: network.name().into() }),
+        None => Ok(()),
+    }
+}
+
+/// The services whose label names this floating IP, in words. `None` if there are none.
+pub(crate) fn users_of_address(state: &State, address: IpAddr) -> Option<String> {
+    users(state, |exit| exit.source() == Some(address))
+}
+
+/// The services whose label names this node, in words. A floating IP moves to another one.
+pub(crate) fn users_of_node(state: &State, id: &str) -> Option<String> {
+    users(state, |exit| match exit {
+        ExitName::Node(name) => node_named(state, name).is_ok_and(|node| node.id == id),
+        ExitName::FloatingIp(_) => false,
+    })
+}
+
+fn users(state: &State, is_meant: impl Fn(&ExitName) -> bool) -> Option<String> {
+    let uses = |service: &&Service| {
+        Via::of(&service.spec).is_some_and(|via| via.is_ok_and(|via| is_meant(&via.exit)))
+    };
+    let names: Vec<&str> = state.services.values().filter(uses).map(Service::name).collect();
+    (!names.is_empty()).then(|| list(&names))
 }
 
 /// Where a service's traffic leaves, in a sentence.

@@ -61,6 +61,24 @@ pub fn create(state: &State, mut new: Floating) -> Result<Vec<Change>, String> {
     ADDRESSES.put(state, &address.to_string(), &new).map_err(|error| error.to_string())
 }
 
+/// Removes an address.
+///
+/// # Errors
+/// If there is none, or a service would lose its exit.
+pub fn remove(state: &State, address: IpAddr) -> Result<Vec<Change>, String> {
+    let changes = ADDRESSES.remove(state, &address.to_string());
+    if changes.is_empty() {
+        return Err(format!("{address} is not a floating address"));
+    }
+    match crate::exits::users_of_address(state, address) {
+        Some(users) => Err(format!(
+            "{address} is the exit of {users}: change the label {} first",
+            shoal_labels::EGRESS_VIA
+        )),
+        None => Ok(changes),
+    }
+}
+
 fn is_eligible(one: &Floating, node: &Node) -> bool {
     one.node_label.as_deref().is_none_or(|label| node.has_label(label))
         && node.description.is_some()

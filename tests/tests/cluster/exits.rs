@@ -78,8 +78,8 @@ fn an_outside_server_sees_one_address_while_tasks_move_daemons_restart_and_the_e
     assert_eq!(ended.kind(), ErrorKind::ConnectionAborted, "an idle connection learns of the move");
     wait_until(&task, "site3.example", true);
 
-    sh(manager, &format!("shoal address rm {floating}"));
-    sh_until(manager, "shoal status", "is not a floating IP of the cluster");
+    sh(manager, "for n in 2 3; do shoal node update --label-rm edge node$n; done");
+    sh_until(manager, "shoal status", "no node holds the floating IP");
     wait_for("the refusal", patiently(), || {
         let refused = connect(&task, 7).map(drop).map_err(|error| error.kind());
         ensure!(refused == Err(ErrorKind::ConnectionRefused), "{refused:?}");

@@ -63,6 +63,13 @@ pub fn check_node_removal(state: &State, id: &str, force: bool) -> Result<(), Co
         let text = format!("node {id} is not down and can't be removed");
         return Err(refuse(ErrorKind::FailedPrecondition, text));
     }
+    if let Some(users) = crate::exits::users_of_node(state, id).filter(|_| !force) {
+        let text = format!(
+            "node {id} is the exit of {users}: change the label {} first, or add --force",
+            shoal_labels::EGRESS_VIA
+        );
+        return Err(refuse(ErrorKind::FailedPrecondition, text));
+    }
     if crate::too_old::is_too_old(node) && node.is_alive() && !force {
         let text = format!(
             "node {id} is too old for this cluster, and its containers still run: upgrade it, or \

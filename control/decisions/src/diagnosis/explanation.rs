@@ -47,6 +47,7 @@ pub fn explain_service(
     let stopped = services::is_stopped(service, counts).then_some(id).into_iter().collect();
     let mut findings =
         services::findings(state, &volumes, service, counts, now, &Cell::new(usize::MAX));
+    findings.extend(crate::exits::findings(state, service));
     findings.extend(nodes::of_service(state, id, &stopped));
     findings.extend(super::unanswering::findings(state, health, |other| other.id == id));
     findings.extend(super::traffic::findings(state, health, |other| other.id == id));

@@ -140,3 +140,34 @@ fn an_exit_without_a_usable_resolver_is_a_finding_only_if_queries_leave_there() 
     });
     assert!(problem(&world).unwrap().contains("cannot look up names"));
 }
+
+#[test]
+fn a_prefix_to_which_nothing_could_leave_is_rejected() {
+    let mut world = world("host-n2");
+    float(&mut world, Some("n2"));
+    let check = |via: &str| check(&world.state, None, &labelled(via));
+    let other_version = check("203.0.113.7 for 192.168.1.0/24,fd00:9::/64");
+    assert!(matches!(other_version, Err(ExitRefusal::OtherVersion { .. })));
+    assert!(matches!(check("host-n2 for 10.0.0.9"), Err(ExitRefusal::WithinNetwork { .. })));
+    for harmless in ["203.0.113.7 for 10.9.0.0/16", "host-n2 for 10.0.0.0/8,fd00:9::/64"] {
+        assert_eq!(check(harmless), Ok(()), "{harmless}");
+    }
+}
+
+#[test]
+fn an_exit_in_use_is_not_removed_by_accident_and_its_loss_is_explained() {
+    let address = FLOATING.parse().unwrap();
+    for via in ["host-n2", FLOATING] {
+        let mut world = world(via);
+        float(&mut world, Some("n2"));
+        world.set_node("n2", |node| node.status.state = NodeState::Down);
+        let removal = |force| crate::calls::check_node_removal(&world.state, "n2", force);
+        assert_eq!(removal(false).is_err(), via != FLOATING, "{via}");
+        assert!(removal(true).is_ok());
+        assert_eq!(crate::floating::remove(&world.state, address).is_err(), via == FLOATING);
+        let explained =
+            crate::explain_service(&world.state, &Default::default(), "svc-mail", world.now);
+        let findings = explained.unwrap().findings;
+        assert!(findings.iter().any(|finding| finding.what.contains("exit host-n2 is down")));
+    }
+}

@@ -8,7 +8,7 @@ use shoal_manager::{
 };
 use shoal_model::{
     Change, ControlCall, Finding, State, Timestamp,
-    floating::{ADDRESSES, AddressCall, AddressOrders, AddressReport, AddressStatus},
+    floating::{AddressCall, AddressOrders, AddressReport, AddressStatus},
 };
 use shoal_rpc::{Json, addresses_client::AddressesClient};
 use std::{collections::BTreeSet, sync::Arc};
@@ -72,9 +72,7 @@ impl Leader {
         let step = |state: &State| match &call {
             AddressCall::List => Ok(Vec::new()),
             AddressCall::Create(new) => floating::create(state, new.clone()),
-            AddressCall::Remove(address) => Some(ADDRESSES.remove(state, &address.to_string()))
-                .filter(|changes| !changes.is_empty())
-                .ok_or_else(|| format!("{address} is not a floating address")),
+            AddressCall::Remove(address) => floating::remove(state, *address),
         };
         edit::step(manager.store(), step).await?;
         Ok(json!(self.polls.read(floating::statuses)).to_string())
