@@ -13,6 +13,7 @@
 //! first.
 mod candidates;
 mod group;
+mod known_sites;
 mod node_entries;
 mod order;
 mod successors;
@@ -20,11 +21,12 @@ mod volumes;
 
 use crate::{
     filters::{Filters, Refusals, load_for},
-    sites::{Affinity, SitePreference, has_callees},
+    sites::{Affinity, SitePreference},
     stale_nodes::StaleNodes,
     volumes::{Placement, Volumes, local_volumes},
 };
 use group::Group;
+use known_sites::KnownSites;
 use node_entries::{NodeEntries, ServiceIndex};
 use order::{Layouts, Orders};
 use shoal_model::{
@@ -53,6 +55,7 @@ pub struct Scheduler {
     /// Refused preassigned tasks by id, with [`State::capacity_version`] at that time.
     refused: BTreeMap<String, u64>,
     layouts: Layouts,
+    sites: KnownSites,
 }
 
 /// A group whose tasks all have a complete explanation.
@@ -81,6 +84,7 @@ impl Scheduler {
     fn at_most(&mut self, max_changes: usize, state: &State, now: Timestamp) -> Vec<Change> {
         let mut preassigned = self.preassigned(state);
         let mut groups = self.groups(state);
+        let sites = std::mem::take(&mut self.sites);
         if preassigned.is_empty() && groups.is_empty() {
             return Vec::new();
         }
@@ -93,6 +97,7 @@ impl Scheduler {
             holders: VolumeHolders::default(),
             volumes: Volumes::of(state),
             affinity: Affinity::of(state),
+            sites,
             in_place: BTreeSet::new(),
             changes: Vec::new(),
         };
@@ -113,6 +118,9 @@ impl Scheduler {
                 let key = (group.service.to_owned(), group.version);
                 self.explained.insert(key, Explained::of(state, group.tasks));
             }
+        }
+        if call.is_full() {
+            self.sites = call.sites;
         }
         self.layouts = call.orders.layouts();
         call.changes
@@ -174,7 +182,7 @@ impl Scheduler {
         });
         if state.sites().are_several() {
             // A caller can only follow a callee that has a node. The sort is stable.
-            groups.sort_by_cached_key(|group| has_callees(state, group.service));
+            groups.sort_by_cached_key(|group| self.sites.has_callees(state, group.service));
         }
         groups
     }
@@ -197,6 +205,7 @@ struct Call<'a> {
     holders: VolumeHolders<'a>,
     volumes: Volumes<'a>,
     affinity: Affinity<'a>,
+    sites: KnownSites,
     /// Ids of the tasks that got their predecessor's room.
     in_place: BTreeSet<&'a str>,
     changes: Vec<Change>,
@@ -304,7 +313,7 @@ impl<'a> Call<'a> {
         if !self.state.sites().are_several() {
             return None;
         }
-        self.affinity.for_new_task(self.state.services.get(service)?)
+        self.sites.preference(self.state, &mut self.affinity, service)
     }
 
     /// The counts are the node's before it gets the task.

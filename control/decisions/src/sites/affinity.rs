@@ -18,6 +18,13 @@ pub(crate) struct Affinity<'a> {
     partners: BTreeMap<IdKey, Partner>,
     /// The sites that services were given since, by name.
     placed: BTreeMap<IdKey, SiteSet>,
+    /// Not yet in `placed`, since often no search follows.
+    just_placed: Vec<Placed>,
+}
+
+struct Placed {
+    service_id: IdKey,
+    site: SiteId,
 }
 
 /// What a service means to the services that it calls or that call it.
@@ -38,16 +45,17 @@ enum Direction {
 
 impl<'a> Affinity<'a> {
     pub(crate) fn of(state: &'a State) -> Affinity<'a> {
-        Affinity { state, partners: BTreeMap::new(), placed: BTreeMap::new() }
+        Affinity {
+            state,
+            partners: BTreeMap::new(),
+            placed: BTreeMap::new(),
+            just_placed: Vec::new(),
+        }
     }
 
     /// Notes that a task of the service with this id was given a site, so that others follow it.
     pub(crate) fn place(&mut self, service: &str, site: SiteId) {
-        if let Some(service) = self.state.services.get(service)
-            && !stays_spread(self.state, service)
-        {
-            self.placed.entry(service.name().into()).or_default().insert(site);
-        }
+        self.just_placed.push(Placed { service_id: service.into(), site });
     }
 
     /// Where a new task belongs. `None` if all sites are alike.
@@ -74,6 +82,12 @@ impl<'a> Affinity<'a> {
     /// The service of this name, which need not exist.
     pub(crate) fn partner(&mut self, name: &IdKey) -> Partner {
         let state = self.state;
+        for Placed { service_id, site } in self.just_placed.drain(..) {
+            let service = state.services.get(service_id.as_str());
+            if let Some(service) = service.filter(|service| !stays_spread(state, service)) {
+                self.placed.entry(service.name().into()).or_default().insert(site);
+            }
+        }
         let mut partner = *self.partners.entry(name.clone()).or_insert_with(|| {
             match state.service_named(name.as_str()) {
                 Some(service) => Partner::of(state, service),
