@@ -50,6 +50,7 @@ fn start() -> Check {
         has_destinations: false,
         watches: false,
         waits: false,
+        exit: None,
     };
     let guarded = Options { policy: Some((vec![0], true)), affinity: true, ..plain.clone() };
     let table = RandomTable {
