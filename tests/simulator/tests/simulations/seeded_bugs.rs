@@ -63,7 +63,7 @@ const PROOFS: &[Proof] = &[
     Proof(Bug::OmitSecretsOnReconnect, &["secrets"], 60, 10),
     Proof(Bug::MoveNeedlessly, &["rebalance"], 60, 9),
     Proof(Bug::EndRotationEarly, &["certificates"], 60, 1),
-    Proof(Bug::DropRefusedChanges, &["overlooked"], 250, 133),
+    Proof(Bug::DropRefusedChanges, &["overlooked"], 250, 101),
     Proof(Bug::IgnoreNodeChanges, &["overlooked"], 60, 2),
     Proof(Bug::IgnoreMissedHeartbeats, &["liveness", "convergence"], 60, 2),
     Proof(Bug::StartBesideWriter, &["writers"], 60, VOLUMES | 1),
