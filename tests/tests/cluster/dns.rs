@@ -47,8 +47,9 @@ fn the_host_name_of_a_task_is_the_address_at_which_its_neighbours_reach_it() {
     let probe = scene.probe("dns-ring-probe", "dns-ring");
     let network = cluster.network_id("dns-ring").unwrap();
     for task in scene.tasks("dns-ring-member", 2).iter().chain([&probe]) {
-        let said = cluster.exec(task, "echo $(hostname) $(hostname -i)").unwrap().ok().unwrap();
-        let (name, own) = said.split_once(' ').unwrap();
+        let script = "own=$(hostname -i) && echo $(hostname) $own || ! cat /etc/hosts";
+        let said = cluster.exec(task, script).unwrap().ok().unwrap();
+        let (name, own) = said.split_once(' ').unwrap_or_else(|| panic!("it printed {said:?}"));
         let address = IpAddr::from(task.address_on(&network).unwrap());
         assert_eq!(own, address.to_string());
         wait_for("the host name", patiently(), || {
