@@ -5,6 +5,7 @@ use crate::{
     judgement::{Judgement, Readings},
     tables::task_states,
 };
+use rustix::time::{ClockId, clock_gettime};
 use shoal_common::{boxed, tick};
 use shoal_judge::{ROUND, Report, Verdicts};
 use shoal_model::{Timestamp, TrafficTroubles};
@@ -35,6 +36,11 @@ impl QuietRound {
     }
 }
 
+fn cpu_time_of_thread() -> Duration {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
+}
+
 impl Plane {
     /// Returns when the node has left the cluster.
     #[boxed]
@@ -55,7 +61,11 @@ impl Plane {
             let now = start - origin;
             let before = std::mem::take(&mut verdicts);
             let reported = std::mem::take(&mut reports);
-            match block_in_place(|| self.judge_once(&mut judgement, &reported, now)) {
+            // Time spent waiting for a CPU is no reason to judge less often.
+            let used_before = cpu_time_of_thread();
+            let decided = block_in_place(|| self.judge_once(&mut judgement, &reported, now));
+            let used = cpu_time_of_thread().saturating_sub(used_before);
+            match decided {
                 Ok(decided) => {
                     self.errors.clear("judge");
                     verdicts = decided;
@@ -65,7 +75,7 @@ impl Plane {
                 }
                 Err(_) => {}
             }
-            let least_pause = (start.elapsed() * CPU_SHARE).min(IDLE_ROUND);
+            let least_pause = (used * CPU_SHARE).min(IDLE_ROUND);
             if verdicts != before {
                 reports = self.exchange_with_proxies(&verdicts).await;
             }
