@@ -32,7 +32,9 @@ pub use lease::Lease;
 pub use mirror::Mirror;
 pub use namespace::{Namespace, add_address, allow_route_lookups, ip, isolated};
 pub use node::{Node, Port, Wire};
-pub use object::{load, load_lane, load_names, load_workers, load_xdp, object, xdp_object};
+pub use object::{
+    lane_object, load, load_lane, load_names, load_workers, load_xdp, object, xdp_object,
+};
 pub use options::subsets;
 pub use system::{monotonic, shut_down, wait_for_address};
 pub use tables::{Tables, host_mac, local_mac};

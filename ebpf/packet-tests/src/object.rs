@@ -89,6 +89,15 @@ pub fn xdp_object() -> Vec<u8> {
     fs::read(path("SHOAL_XDP_OBJECT", "xdp.bpf.o")).expect("readable")
 }
 
+/// The object that [`load_lane`] loads.
+///
+/// # Panics
+///
+/// When there is none.
+pub fn lane_object() -> Vec<u8> {
+    fs::read(path("SHOAL_LANE_OBJECT", "lane.bpf.o")).expect("readable")
+}
+
 fn path(variable: &str, name: &str) -> PathBuf {
     let path = std::env::var_os(variable).map_or_else(
         || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../objects/built").join(name),

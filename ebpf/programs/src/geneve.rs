@@ -141,18 +141,41 @@ pub(crate) fn encapsulate(
     to: &Address,
     vni: u32,
 ) -> Result<(), Refusal> {
-    // GSO segments keep their size. The size of a datagram is the application's choice, and TCP
-    // segments fit already, because the MSS was clamped.
-    let flags = u64::from(
-        BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP | BPF_F_ADJ_ROOM_FIXED_GSO,
-    ) | (size_of::<Geneve>() as u64) << BPF_ADJ_ROOM_ENCAP_L2_SHIFT;
-    // SAFETY: the helper makes the room or fails.
-    if unsafe { bpf_skb_adjust_room(packet.skb(), OVERHEAD as i32, BPF_ADJ_ROOM_MAC, flags) } != 0 {
+    if make_room(packet.skb()) != 0 {
         return Err(DropReason::Helper.into());
     }
     let outer = outer(packet, v4(from), v4(to), vni);
     packet.store(ETHERNET, outer)?;
     packet.store(ETHERNET - 2, ETHERTYPE_V4)
+}
+
+/// Inserts room for the outer headers. Returns 0 on success. Not inlined, so that its callers need no
+/// stack for it.
+#[inline(never)]
+fn make_room(skb: *mut __sk_buff) -> i64 {
+    // GSO segments keep their size. The size of a datagram is the application's choice, and TCP
+    // segments fit already, because the MSS was clamped.
+    let as_tunnel = u64::from(
+        BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP | BPF_F_ADJ_ROOM_FIXED_GSO,
+    ) | (size_of::<Geneve>() as u64) << BPF_ADJ_ROOM_ENCAP_L2_SHIFT;
+    let v4 = u16::from_ne_bytes(ETHERTYPE_V4);
+    // SAFETY: the context is valid for the run of the program. The helpers change the packet or fail.
+    unsafe {
+        // The kernel has to know of the tunnel only to segment a packet, and the lane cannot send one that
+        // it knows of.
+        if (*skb).gso_size != 0 {
+            return bpf_skb_adjust_room(skb, OVERHEAD as i32, BPF_ADJ_ROOM_MAC, as_tunnel);
+        }
+        if (*skb).protocol == u32::from(v4) {
+            return bpf_skb_adjust_room(skb, OVERHEAD as i32, BPF_ADJ_ROOM_MAC, 0);
+        }
+        // Changing the family removes the difference of the two headers again.
+        let room = OVERHEAD + V6_HEADER - V4_HEADER;
+        match bpf_skb_adjust_room(skb, room as i32, BPF_ADJ_ROOM_MAC, 0) {
+            0 => bpf_skb_change_proto(skb, v4, 0),
+            refused => refused,
+        }
+    }
 }
 
 #[inline(always)]

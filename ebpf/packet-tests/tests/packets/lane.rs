@@ -6,6 +6,7 @@ use aya::{
     programs::{SchedClassifier, TestRun as _, TestRunOptions},
     util::nr_cpus,
 };
+use object::{Endianness, Object as _, ObjectSection as _, SectionKind, read::elf::ElfFile64};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use shoal_maps::{
     lane::{
@@ -101,6 +102,24 @@ fn the_programs_are_accepted_by_the_verifier() {
         let looked_at = program.info().expect("it is loaded").verified_instruction_count();
         assert!(looked_at < Some(100_000), "{name}: {looked_at:?}");
     }
+}
+
+/// The compiler's fault that `ebpf/programs/src/build.rs` describes.
+#[test]
+fn no_word_is_compared_with_a_constant_whose_sign_is_extended() {
+    /// Operation codes of the 64-bit jumps that compare with a constant without a sign.
+    const UNSIGNED_JUMPS: [u8; 6] = [0x15, 0x25, 0x35, 0x55, 0xa5, 0xb5];
+    let bytes = shoal_packet_tests::lane_object();
+    let file = ElfFile64::<Endianness>::parse(bytes.as_slice()).expect("an ELF file");
+    let mut jumps = 0;
+    for section in file.sections().filter(|section| section.kind() == SectionKind::Text) {
+        let (instructions, _) = section.data().expect("readable").as_chunks::<8>();
+        for jump in instructions.iter().filter(|code| UNSIGNED_JUMPS.contains(&code[0])) {
+            assert!(jump[7] < 0x80, "{:?}: {jump:x?}", section.name());
+            jumps += 1;
+        }
+    }
+    assert!(jumps > 0);
 }
 
 /// Section 2.8.2. The tag covers the ciphertext.

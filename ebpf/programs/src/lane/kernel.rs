@@ -9,15 +9,18 @@ use aya_ebpf::{
     programs::TcContext,
 };
 use core::arch::asm;
-use shoal_maps::lane::{
-    COUNTS, Count, Fixed, LaneAddress, MAX_PACKET, MAX_SESSIONS, REJECT_AFTER_NANOS, Session,
-    accept_in_word, count_in_period, word_of,
+use shoal_maps::{
+    lane::{
+        COUNTS, Count, Fixed, LaneAddress, MAX_PACKET, MAX_SESSIONS, REJECT_AFTER_NANOS, Session,
+        accept_in_word, count_in_period, word_of,
+    },
+    mix,
 };
 
 pub(crate) use crate::opaque::opaque;
 use crate::{
-    DEMAND_WORDS, ETHERNET, LANE_DEMAND, LANE_LAST, LANE_ROUTES, LANE_SESSIONS, ip_header,
-    work::Taken,
+    DEMAND_WORDS, ETHERNET, FIRST_WORDS, LANE_DEMAND, LANE_FIRST, LANE_LAST, LANE_ROUTES,
+    LANE_SESSIONS, work::Taken,
 };
 
 /// EtherTypes, in the order of the network.
@@ -129,6 +132,28 @@ pub(crate) fn replace_last(peer: u32, entry: [u64; 2]) -> Option<[u64; 2]> {
     Some(unsafe { LANE_LAST.get_ptr_mut(peer % DEMAND_WORDS)?.replace(entry) })
 }
 
+/// Notes the sequence number with which a connection's data will begin.
+#[inline(always)]
+pub(crate) fn expect_first(ports: u32, sequence: u32) {
+    if let Some(word) = first_word(ports) {
+        *word = u64::from(ports) << 32 | u64::from(sequence);
+    }
+}
+
+/// Whether [`expect_first`] has announced this segment. True only once, so the engine gets a retransmission.
+#[inline(always)]
+pub(crate) fn take_first(ports: u32, sequence: u32) -> bool {
+    let expected = u64::from(ports) << 32 | u64::from(sequence);
+    first_word(ports).filter(|word| **word == expected).map(core::mem::take).is_some()
+}
+
+#[inline(always)]
+fn first_word(ports: u32) -> Option<&'static mut u64> {
+    let word = LANE_FIRST.get_ptr_mut(mix(ports.into()) as u32 % FIRST_WORDS)?;
+    // SAFETY: it is an array's entry. If another CPU replaces it, a segment goes to the engine.
+    Some(unsafe { &mut *word })
+}
+
 /// Nanoseconds of a clock that also runs while the host is suspended.
 #[inline(always)]
 pub(crate) fn now() -> u64 {
@@ -219,8 +244,8 @@ impl Skb {
     /// No helper withdraws that request, but the kernel forgets it when the start of the transport
     /// header is removed. Probes make the same request, so no lane opens where this fails.
     #[inline(always)]
-    pub(crate) fn cancel_checksum_offload(self, is_v6: bool) -> Option<()> {
-        let bytes = ip_header(is_v6) as i32 + 4;
+    pub(crate) fn cancel_checksum_offload(self, transport: u32) -> Option<()> {
+        let bytes = transport as i32 + 4;
         ok(unsafe { helpers::bpf_skb_adjust_room(self.0, -bytes, BPF_ADJ_ROOM_MAC, 0) })?;
         ok(unsafe { helpers::bpf_skb_adjust_room(self.0, bytes, BPF_ADJ_ROOM_MAC, 0) })
     }

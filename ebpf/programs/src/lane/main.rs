@@ -27,6 +27,8 @@ use work::Cipher;
 
 /// Peers whose demand is counted separately.
 const DEMAND_WORDS: u32 = 1_024;
+/// Connections in Geneve that can be between their handshake and their first segment at one time.
+const FIRST_WORDS: u32 = 1_024;
 /// Protocol numbers.
 const TCP: u8 = 6;
 const UDP: u8 = 17;
@@ -57,6 +59,9 @@ static LANE_DEMAND: Array<u64> = Array::with_max_entries(DEMAND_WORDS, 0);
 /// When each peer last got a segment that gains little, and the ports of its flow.
 #[map]
 static LANE_LAST: Array<[u64; 2]> = Array::with_max_entries(DEMAND_WORDS, 0);
+/// The ports and first sequence numbers of new connections in Geneve.
+#[map]
+static LANE_FIRST: Array<u64> = Array::with_max_entries(FIRST_WORDS, 0);
 /// Peers that are worth a lane. Its size is that of the largest pages.
 #[map]
 static LANE_WANTED: RingBuf = RingBuf::with_byte_size(65_536, 0);

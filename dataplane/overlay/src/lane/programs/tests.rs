@@ -1,6 +1,8 @@
 //! The loaded programs between two TUN devices, with ring as the peer.
 #![expect(unsafe_code, reason = "the tests need network namespaces of their own")]
 
+mod geneve;
+
 use super::*;
 use crate::{
     packet::{
@@ -147,7 +149,7 @@ impl Node {
                     return self.unseal(&buf[start..end]);
                 }
             } else if self.device.read(&mut buf).is_some()
-                && is_protocol(&buf[start..], libc::IPPROTO_TCP)
+                && (is_protocol(&buf[start..], libc::IPPROTO_TCP) || geneve::is_one(&buf[start..]))
             {
                 return Way::Engine;
             }
