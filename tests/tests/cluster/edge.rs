@@ -177,13 +177,16 @@ pub(crate) struct Vpn {
 pub(crate) fn start_vpn(cluster: &Cluster, index: usize, node: &Node, peer: &Node) -> Vpn {
     let name = format!("vpn{index}");
     let keys = [(); 2].map(|()| shell(node, "wg genkey"));
-    let (own, far) = (format!("100.90.{index}.1"), format!("100.90.{index}.2"));
+    let own = format!("100.90.{index}.1");
+    let far = format!("100.90.{index}.2");
     let ends = [(node, &own, peer, &far), (peer, &far, node, &own)];
     for (side, (host, address, other, others)) in ends.into_iter().enumerate() {
         let log = cluster.directory().join(format!("{name}-{side}.log"));
         start_logging(host.command("wireguard-go").args(["-f", &name]), &log).unwrap();
         wait_for("wireguard-go", patiently(), || host.run(&["wg", "show", &name])?.ok()).unwrap();
-        let (private, theirs, at) = (&keys[side], &keys[1 - side], other.addr());
+        let private = &keys[side];
+        let theirs = &keys[1 - side];
+        let at = other.addr();
         let table = if side == 0 { "table 52; ip rule add lookup 52" } else { "" };
         shell(
             host,

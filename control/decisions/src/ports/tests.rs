@@ -206,7 +206,8 @@ fn publish_at(spec: &mut docker::ServiceSpec, label: &str, mode: Mode) {
 
 #[test]
 fn a_change_of_addresses_is_said() {
-    let (world, mut spec) = (cluster(), docker::ServiceSpec::default());
+    let world = cluster();
+    let mut spec = docker::ServiceSpec::default();
     publish_at(&mut spec, "5432=127.0.0.1", Mode::INGRESS);
     assert_eq!(check_ports(&world.state, None, &spec), Ok(()));
     let open = docker::ServiceSpec { labels: None, ..spec.clone() };

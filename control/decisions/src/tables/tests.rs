@@ -237,7 +237,8 @@ fn happen(world: &mut World, event: &Event) {
             s.spec.labels = Some([(shoal_labels::EGRESS_VIA.to_owned(), via)].into());
         }),
         Event::Float(n) => {
-            let (address, holder) = (FLOATING.parse().unwrap(), Some(NODES[*n].to_owned()));
+            let address = FLOATING.parse().unwrap();
+            let holder = Some(NODES[*n].to_owned());
             let floating =
                 Floating { address, node_label: None, cloud: false, holder, macs: vec![] };
             world.apply(ADDRESSES.put(&world.state, FLOATING, &floating).unwrap());

@@ -118,7 +118,9 @@ fn queries_go_to_the_exits_resolvers_or_nowhere_unless_only_prefixes_take_the_ex
 
 #[test]
 fn a_stopping_task_keeps_its_label_and_a_restarted_daemon_keeps_the_maps() {
-    let (table, node, local) = (with_exit(None), node(), local());
+    let table = with_exit(None);
+    let node = node();
+    let local = local();
     let input = ExitInput { has_table: true, table: &table, node: &node, local: &local };
     let mut exits = TaskExits::default();
     assert!(exits.tables(input).kernel.unknown.contains(&id("t")));

@@ -132,7 +132,8 @@ fn a_connection_outlasts_its_exits_silence_and_is_reset_when_the_exit_moves() {
     isolated(|| {
         let mut kernel = Kernel::new();
         let mut comparison = Comparison::new(&mut kernel, &with_exit(exit_at(NODES[1])));
-        let (task, server) = ((Family::V4.app(LOCAL_TASK), 4_000), (Family::V4.outside(9), 443));
+        let task = (Family::V4.app(LOCAL_TASK), 4_000);
+        let server = (Family::V4.outside(9), 443);
         send(&mut comparison, Port::ContainerA, &segment(task, server, SYN));
         let data = segment(task, server, ACK);
         comparison.load(&with_exit(ExitOption { is_silent: true, ..exit_at(NODES[1]) }));
@@ -194,7 +195,8 @@ fn an_exit_opens_nothing_else() {
     isolated(|| {
         let mut kernel = Kernel::new();
         let mut comparison = Comparison::new(&mut kernel, &with_exit(exit_at(NODES[0])));
-        let (family, key) = (Family::V4, u32::from(REMOTE_TASK));
+        let family = Family::V4;
+        let key = u32::from(REMOTE_TASK);
         let to = |destination| Frame::udp((family.app(REMOTE_TASK), 4_000), (destination, 80));
         let allowed = to(family.outside(9));
         let mut verdict =
