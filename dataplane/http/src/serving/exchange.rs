@@ -48,7 +48,8 @@ pub(super) fn begin(
     let (client, worker) = (client.clone(), client.worker);
     let (mut head, body) = request.into_parts();
     targets::unmask(&mut head);
-    let is_http1 = head.version < Version::HTTP_2;
+    let version = head.version;
+    let is_http1 = version < Version::HTTP_2;
     progress.begin();
     progress.has_request.set(true);
     progress.has_unread.set(false);
@@ -80,7 +81,7 @@ pub(super) fn begin(
         return Box::pin(async move {
             let response =
                 between::respond(worker, &link, &client.session, &mut head, body, has_room).await;
-            Ok(outgoing(&client, response, record, is_http1))
+            Ok(outgoing(&client, response, record, version))
         });
     }
     let way = route(&client, &mut head, &mut record).and_then(|way| {
@@ -113,7 +114,7 @@ pub(super) fn begin(
                 }
             }
         };
-        Ok(outgoing(&client, response, record, is_http1))
+        Ok(outgoing(&client, response, record, version))
     })
 }
 
@@ -121,7 +122,7 @@ fn outgoing(
     client: &Client,
     mut response: Response<Body>,
     mut record: Record,
-    is_http1: bool,
+    version: Version,
 ) -> Response<Outgoing> {
     record.status = response.status().as_u16();
     if let Some((meter, _)) = &record.meter {
@@ -137,8 +138,12 @@ fn outgoing(
     }
     record.progress.has_response.set(true);
     record.progress.awaits_reading.set(true);
+    let is_http1 = version < Version::HTTP_2;
     if is_http1 && client.is_to_leave() && !matches!(response.body(), Body::Switched(..)) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    if version == Version::HTTP_10 {
+        announce_close(&mut response);
     }
     response.map(|body| {
         if let (Some(line), Body::Task(lease) | Body::Switched(lease)) = (&mut record.line, &body) {
@@ -148,6 +153,22 @@ fn outgoing(
         client.switched.set(Some(lease));
         Outgoing { body: Body::EMPTY, record }
     })
+}
+
+/// Tells a client of HTTP/1.0 if this response is the last of its connection.
+///
+/// HTTP/1.0 has no chunks, so the close ends a body of unknown length (RFC 9112, 6.3). hyper would still
+/// grant a request for `keep-alive`, even next to `close`, unless the response has the old version too.
+fn announce_close(response: &mut Response<Body>) {
+    let has_length = response.body().is_end_stream()
+        || response.body().size_hint().exact().is_some()
+        || response.headers().contains_key(header::CONTENT_LENGTH);
+    let closes = response.headers().get(header::CONNECTION).is_some_and(|value| value == "close");
+    if closes || !has_length {
+        tracing::debug!(has_length, "the response ends a connection of HTTP/1.0");
+        *response.version_mut() = Version::HTTP_10;
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
 }
 
 /// Finds the request's way, or the response that takes its place.

@@ -228,6 +228,14 @@ async fn a_caller_that_half_closes_after_its_request_gets_the_response() {
 }
 
 #[tokio::test]
+async fn a_caller_of_http_1_0_is_told_that_a_body_without_a_length_ends_its_connection() {
+    let (f, [_task]) = Between::new().await;
+    let answer = raw(f.at, "GET /long HTTP/1.0\r\nConnection: keep-alive\r\n\r\n").await;
+    let option = answer.lines().find_map(|line| line.strip_prefix("Connection: "));
+    assert_eq!(option, Some("close"));
+}
+
+#[tokio::test]
 async fn a_response_without_a_date_gets_none() {
     let (mut f, []) = Between::new().await;
     let task = bounds::answering("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\na").await;

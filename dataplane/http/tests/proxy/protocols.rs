@@ -46,6 +46,19 @@ async fn requests_of_each_protocol_reach_the_task_on_a_connection_that_is_kept()
 }
 
 #[tokio::test]
+async fn a_client_of_http_1_0_is_promised_keep_alive_only_if_its_connection_stays_open() {
+    let task = Task::new().await;
+    let f = Fixture::new(&[&task]).await;
+    let headers = "Host: app.test\r\nConnection: keep-alive\r\n";
+    let with_length = format!("POST /echo HTTP/1.0\r\n{headers}Content-Length: 2\r\n\r\nab");
+    let without_length = format!("GET /long HTTP/1.0\r\n{headers}\r\n");
+    let answers = raw(f.at, &(with_length + &without_length)).await;
+    let options: Vec<&str> =
+        answers.lines().filter_map(|line| line.strip_prefix("Connection: ")).collect();
+    assert_eq!(options, ["keep-alive", "close"]);
+}
+
+#[tokio::test]
 async fn a_connection_goes_on_after_pauses_between_and_within_requests() {
     let task = Task::new().await;
     let f = Fixture::launched(&[&task], impatient).await;
