@@ -3,7 +3,7 @@ use crate::{
     caller::{Caller, Permit},
     meters::Refusal,
     process::{
-        destinations::{Branch, DestinationPlan},
+        destinations::{Branch, DestinationPlan, NoRequest},
         snapshot::{PoolPlan, Snapshot},
     },
     serving,
@@ -144,6 +144,14 @@ impl Link {
     /// Whether its service no longer has this HTTP port.
     pub(crate) fn has_left(&self) -> bool {
         self.has_left.get()
+    }
+
+    pub(crate) fn handle_response(&self) {
+        self.plan.borrow().handle_response();
+    }
+
+    pub(crate) fn handle_no_request(&self, sign: NoRequest) {
+        self.plan.borrow().handle_no_request(&self.caller.about.name, sign);
     }
 
     /// The pool that gets a request. `None`: a policy forbids it.

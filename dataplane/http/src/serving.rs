@@ -56,6 +56,8 @@ pub(crate) struct Client {
     /// The task's connection, after a response that switches protocols.
     switched: Cell<Option<Lease>>,
     pub(crate) session: Session,
+    /// Whether any request has had a valid head.
+    has_request: Cell<bool>,
 }
 
 impl Client {
@@ -129,6 +131,7 @@ pub(crate) async fn serve(
             link: None,
             switched,
             session: Session::default(),
+            has_request: Cell::new(false),
         })
     };
     if is_front {

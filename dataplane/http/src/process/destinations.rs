@@ -8,7 +8,10 @@ use http::HeaderName;
 use shoal_routes::{Access, Destination, Mesh, MeshService, RequestOptions, Scheme, ServiceTasks};
 use std::{
     collections::HashMap,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -26,6 +29,9 @@ pub(crate) struct DestinationPlan {
     pub(crate) branches: Vec<Branch>,
     /// When it left the mesh.
     pub(crate) left: Option<Instant>,
+    /// Set once a task has responded in HTTP, or the log has a warning that the port may serve another
+    /// protocol. Later plans for the same place share it.
+    is_settled: Arc<AtomicBool>,
 }
 
 #[derive(Clone)]
@@ -39,11 +45,47 @@ pub(crate) struct Branch {
     pub(crate) header: Option<(HeaderName, String)>,
 }
 
+/// A sign that a port in the mesh does not serve HTTP.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum NoRequest {
+    #[error(
+        "a caller has connected and sent nothing, so it may be waiting for the server to speak"
+    )]
+    Silence,
+    #[error("a caller has sent data that is not an HTTP request")]
+    OtherData,
+}
+
 impl DestinationPlan {
     /// A number may be given to another VIP or port while connections to the earlier one are open.
     pub(crate) fn is_same_place(&self, other: &DestinationPlan) -> bool {
         (self.at.vip, self.at.port, &self.branches[0].service.id)
             == (other.at.vip, other.at.port, &other.branches[0].service.id)
+    }
+
+    /// A task has responded in HTTP, so the port belongs in the mesh whatever other callers send.
+    pub(crate) fn handle_response(&self) {
+        // Reading first keeps the workers from taking the cache line from each other.
+        if !self.is_settled.load(Relaxed) {
+            self.is_settled.store(true, Relaxed);
+        }
+    }
+
+    /// A caller has connected and sent no HTTP request. Warns at most once, so no caller can fill the log.
+    pub(crate) fn handle_no_request(&self, caller: &str, sign: NoRequest) {
+        let service = &self.branches[0].service.name;
+        let port = self.at.port;
+        if self.is_settled.swap(true, Relaxed) {
+            tracing::debug!(?service, port, ?caller, "{sign}");
+            return;
+        }
+        tracing::warn!(
+            ?service,
+            port,
+            ?caller,
+            "{sign}. The service mesh carries only cleartext HTTP and gRPC. If this port serves TLS \
+             or another protocol, remove it from the service's label shoal.http.ports"
+        );
     }
 }
 
@@ -129,5 +171,13 @@ fn plan(mesh: &Mesh, id: &str, at: &Destination, old: &Snapshot) -> DestinationP
         })
     });
     let branches = [branch(id, called)].into_iter().chain(canaries).collect();
-    DestinationPlan { at: at.clone(), branches, left: None }
+    let mut plan =
+        DestinationPlan { at: at.clone(), branches, left: None, is_settled: Arc::default() };
+    if let Some(earlier) = old.destinations.get(&at.number)
+        && earlier.left.is_none()
+        && earlier.is_same_place(&plan)
+    {
+        plan.is_settled = earlier.is_settled.clone();
+    }
+    plan
 }

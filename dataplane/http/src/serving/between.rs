@@ -9,12 +9,17 @@ use crate::{
     cores::{grpc, headers},
     mesh::Link,
     meters::Refusal,
+    process::destinations::NoRequest,
     upstream::{self, Sending, Session},
     worker::{Seat, Worker},
 };
 use http::{HeaderValue, Method, Response, StatusCode, request::Parts};
-use std::{cell::Cell, io, net::Ipv4Addr, rc::Rc};
+use std::{cell::Cell, io, net::Ipv4Addr, rc::Rc, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
+
+/// HTTP clients send as soon as they have connected, and port checks leave at once. A client that waits
+/// for the server's greeting may give up after a second.
+const FIRST_BYTES: Duration = Duration::from_millis(500);
 
 pub(crate) async fn serve_caller(
     worker: &'static Worker,
@@ -24,7 +29,13 @@ pub(crate) async fn serve_caller(
 ) {
     let Ok(mut stream) = TcpStream::from_std(stream) else { return };
     let first = async {
-        let mut start = read_some(&mut stream).await?;
+        let mut start = match timeout(FIRST_BYTES, read_some(&mut stream)).await {
+            Ok(read) => read?,
+            Err(_) => {
+                link.handle_no_request(NoRequest::Silence);
+                read_some(&mut stream).await?
+            }
+        };
         while start.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&start) {
             start = [start, read_some(&mut stream).await?].concat().into();
         }
@@ -44,15 +55,19 @@ pub(crate) async fn serve_caller(
         is_tls: false,
         port: 0,
         front: Default::default(),
-        link: Some(link),
+        link: Some(link.clone()),
         switched: Cell::new(None),
         session: Session::default(),
+        has_request: Cell::new(false),
     });
     let (is_http2, wire) = (start.starts_with(HTTP2_PREFACE), Wire::new(Box::new(stream), start));
     if is_http2 {
         Box::pin(http2::serve(client, wire)).await;
     } else {
-        http1::serve(client, wire).await;
+        http1::serve(client.clone(), wire).await;
+        if !client.has_request.get() {
+            link.handle_no_request(NoRequest::OtherData);
+        }
     }
 }
 
@@ -92,5 +107,8 @@ pub(super) async fn respond(
         Ok((pool, sending)) => upstream::forward(worker, pool, head, body, &sending).await,
         Err(status) => plain(status),
     };
+    if matches!(response.body(), Body::Task(_) | Body::Switched(_)) {
+        link.handle_response();
+    }
     if grpc::is_call(head) { in_grpc_form(response) } else { response }
 }

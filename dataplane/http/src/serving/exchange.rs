@@ -51,6 +51,7 @@ pub(super) fn begin(
     let version = head.version;
     let is_http1 = version < Version::HTTP_2;
     progress.begin();
+    client.has_request.set(true);
     progress.has_request.set(true);
     progress.has_unread.set(false);
     let mut record = Record {

@@ -4,6 +4,7 @@ mod balance;
 mod bounds;
 mod calls;
 mod life;
+mod other_protocols;
 mod overload;
 mod verdicts;
 

@@ -1,5 +1,6 @@
 //! The process that the tests start: `shoal-http-under-test ADDRESS [--impatient] --config TEXT`.
 use shoal_http::{Tuning, serve_with};
+use shoal_processes::log;
 use std::{process::ExitCode, time::Duration};
 
 fn main() -> ExitCode {
@@ -22,5 +23,6 @@ fn main() -> ExitCode {
         tuning.head = short;
         tuning.stall = short;
     }
+    log::init("warn".to_owned(), log::Output::OwnFile);
     serve_with(config, tuning)
 }
