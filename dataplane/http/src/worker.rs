@@ -100,6 +100,8 @@ pub(crate) struct Worker {
     pub(crate) compressing: Rc<()>,
     /// Streams of HTTP/2 that clients have open.
     pub(crate) streams: Cell<usize>,
+    /// Uploads of HTTP/2 that nobody wants, and whose streams are about to be reset.
+    pub(crate) unwanted_uploads: Cell<usize>,
     /// For requests without a router.
     pub(crate) no_router: Rc<Meter>,
     pub(crate) ledger: Ledger,
@@ -176,6 +178,7 @@ impl Worker {
             held: Rc::default(),
             compressing: Rc::default(),
             streams: Cell::new(0),
+            unwanted_uploads: Cell::new(0),
             no_router: Rc::default(),
             view: RefCell::new(View::new(snapshot)),
             generation: Cell::new(0),

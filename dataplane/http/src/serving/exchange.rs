@@ -1,5 +1,5 @@
 //! One request and its response: checks, the router, and what is counted and logged at the end.
-use super::{Client, Visit, between, progress::Progress};
+use super::{Client, Visit, between, http2, progress::Progress};
 use crate::{
     body::{Body, BodyError, Polled, empty, in_grpc_form, plain},
     cores::{
@@ -71,8 +71,11 @@ pub(super) fn begin(
         // A stream of gRPC may be silent for long.
         let may_pause = !is_http1 && body.size_hint().exact().is_none();
         Body::Other(Box::new(FromClient {
-            body,
+            body: Some(body),
+            worker,
             progress: progress.clone(),
+            // Clients of gRPC expect the reset, and a server often ends a call before its client does.
+            lingers: !is_http1 && !grpc::is_call(&head),
             may_pause,
             is_trusted: client.link.is_some(),
             has_ended: false,
@@ -340,8 +343,12 @@ impl HttpBody for Outgoing {
 
 /// The body of a request.
 struct FromClient {
-    body: Incoming,
+    /// `None` only while this is dropped.
+    body: Option<Incoming>,
+    worker: &'static Worker,
     progress: Rc<Progress>,
+    /// Whether its stream stays open for a moment if the rest is not wanted.
+    lingers: bool,
     may_pause: bool,
     /// Whether its trailers stay as they are.
     is_trusted: bool,
@@ -353,7 +360,8 @@ impl HttpBody for FromClient {
     type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
-        let mut polled = Pin::new(&mut self.body).poll_frame(context);
+        let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        let mut polled = Pin::new(body).poll_frame(context);
         self.progress.awaits_body.set(polled.is_pending() && !self.may_pause);
         match &mut polled {
             Poll::Ready(Some(Ok(frame))) => {
@@ -372,18 +380,23 @@ impl HttpBody for FromClient {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.body.as_ref().is_none_or(Incoming::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        self.body.as_ref().map(Incoming::size_hint).unwrap_or_default()
     }
 }
 
 impl Drop for FromClient {
     fn drop(&mut self) {
-        if !self.has_ended && !self.body.is_end_stream() {
+        if !self.has_ended && !self.is_end_stream() {
             self.progress.has_unread.set(true);
+            if self.lingers
+                && let Some(body) = self.body.take()
+            {
+                http2::discard(self.worker, body);
+            }
         }
         self.progress.awaits_body.set(false);
         self.progress.end();

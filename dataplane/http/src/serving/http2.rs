@@ -1,4 +1,5 @@
-//! A connection of HTTP/2. Its streams run in its own task, and end with it.
+//! A connection of HTTP/2. Its streams run in its own task, and end with it. Only the rest of an
+//! unwanted upload gets a short task of its own.
 use super::{
     Client, exchange,
     gate::Gate,
@@ -9,9 +10,14 @@ use crate::{
     caller::{Bound, Permit},
     cores::{preview::Frames, responses::MAX_HEAD},
     meters::Refusal,
+    worker::Worker,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use hyper::{server::conn::http2::Builder, service::service_fn};
+use hyper::{
+    body::{Body as _, Incoming},
+    server::conn::http2::Builder,
+    service::service_fn,
+};
 use hyper_util::rt::TokioIo;
 use std::{
     cell::{Cell, RefCell},
@@ -25,7 +31,8 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    time::{Instant, sleep},
+    task::spawn_local,
+    time::{Instant, sleep, timeout},
 };
 
 /// Concurrent streams of an outside client's connection. Each may hold a connection to a task and
@@ -48,6 +55,11 @@ const RESETS: u32 = 4;
 const RESETS_REGAINED: Duration = Duration::from_secs(10);
 /// Bytes that are gathered for one write.
 const BATCH: usize = 32 << 10;
+/// For so long the rest of an unwanted upload is read before its stream is reset. RFC 9113, 8.1 allows
+/// the reset at once, but curl 7.88 discards a response that it reads together with the reset.
+const LINGER: Duration = Duration::from_millis(250);
+/// Unwanted uploads that one worker reads. Further ones are reset at once.
+const MAX_UNWANTED: usize = 256;
 
 pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
     let (worker, tuning) = (client.worker, &client.worker.shared.tuning);
@@ -128,6 +140,25 @@ pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
         }
         timer.as_mut().reset(Instant::now() + pause);
     }
+}
+
+/// Discards the rest of a request's body. h2 resets the stream once this and the response have ended.
+pub(super) fn discard(worker: &'static Worker, mut body: Incoming) {
+    if worker.unwanted_uploads.get() >= MAX_UNWANTED {
+        tracing::debug!("too many uploads are unwanted, so this stream is reset at once");
+        return;
+    }
+    tracing::debug!("discarding the rest of an upload before its stream is reset");
+    worker.unwanted_uploads.update(|count| count + 1);
+    spawn_local(async move {
+        let rest = async {
+            while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+            {
+            }
+        };
+        let _ = timeout(LINGER, rest).await;
+        worker.unwanted_uploads.update(|count| count - 1);
+    });
 }
 
 /// Runs the streams of one connection, each until it ends or is stuck.

@@ -3,7 +3,7 @@ use crate::{clients::*, fixture::*};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 const GET: &str = "GET / HTTP/1.1\r\nHost: app.test\r\n\r\n";
@@ -127,6 +127,45 @@ async fn a_task_can_refuse_a_body_before_the_client_is_asked_for_it() {
     let got = rest(&mut client).await;
     assert!(got.starts_with("HTTP/1.1 413") && got.contains("Connection: close"), "{got}");
     assert_eq!(rest(&mut server).await, "");
+}
+
+/// curl 7.88 discards a response that it reads together with the reset of its stream.
+#[tokio::test]
+async fn the_stream_of_a_refused_upload_is_reset_without_an_error_and_only_after_a_pause() {
+    const DATA: u8 = 0;
+    const RESET: u8 = 3;
+    let fields = [
+        (":method", "PUT"),
+        (":scheme", "http"),
+        (":authority", "app.test"),
+        (":path", "/"),
+        ("expect", "100-continue"),
+    ];
+    // Literals without compression, in a HEADERS frame that leaves stream 1 open (RFC 7541, 6.2.2).
+    let sized = |text: &str| format!("{}{text}", char::from(text.len() as u8));
+    let block = fields.map(|(name, value)| format!("\0{}{}", sized(name), sized(value))).concat();
+    let start = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let length = char::from(block.len() as u8);
+    let (_f, _, mut client, mut server) =
+        begin(&format!("{start}\0\0{length}\x01\x04\0\0\0\x01{block}")).await;
+
+    let refused_at = Instant::now();
+    say(&mut server, "HTTP/1.1 413 Too Large\r\nContent-Length: 2\r\n\r\nno").await;
+    let mut body = Vec::new();
+    let reason = loop {
+        let mut head = [0; 9];
+        timeout(PATIENCE, client.read_exact(&mut head)).await.unwrap().unwrap();
+        let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+        timeout(PATIENCE, client.read_exact(&mut payload)).await.unwrap().unwrap();
+        match head[3] {
+            DATA => body.extend(payload),
+            RESET => break payload,
+            _ => {}
+        }
+    };
+    assert_eq!(body, b"no");
+    assert_eq!(reason, [0; 4]);
+    assert!(refused_at.elapsed() >= 250 * MS, "{:?}", refused_at.elapsed());
 }
 
 #[tokio::test]
