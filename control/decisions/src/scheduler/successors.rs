@@ -1,4 +1,4 @@
-//! Places tasks whose predecessor runs until they are prepared.
+//! Places tasks whose predecessor runs until they are prepared or, with `start-first`, have started.
 //!
 //! The predecessor is about to leave, so it does not count towards the spread. Its ports and
 //! reservations stay taken for every task except its own successor.
@@ -7,7 +7,7 @@ use crate::{
     filters::{Filters, load_for},
     volumes::Placement,
 };
-use shoal_model::Task;
+use shoal_model::{State, Task, TaskState};
 use std::collections::BTreeSet;
 
 impl<'a> Call<'a> {
@@ -24,9 +24,7 @@ impl<'a> Call<'a> {
                 continue;
             }
             let service = self.entries.service_index(state, group.service, group.tasks.len());
-            let successors = state.tasks_of_service(group.service).filter(|task| task.is_wanted());
-            let leaving = successors.filter_map(|task| state.predecessor(task));
-            for node in leaving.filter(|old| old.is_wanted()).filter_map(Task::occupied_node) {
+            for node in leaving(state, group.service).into_iter().filter_map(Task::occupied_node) {
                 if let Some(node_index) = self.entries.find(node) {
                     self.entries.discount(node_index, service);
                 }
@@ -80,4 +78,22 @@ impl<'a> Call<'a> {
         self.in_place.insert(&task.id);
         true
     }
+}
+
+/// The tasks of a service that are still wanted, but have a successor.
+fn leaving<'a>(state: &'a State, service: &str) -> Vec<&'a Task> {
+    let mut wanted =
+        Vec::from_iter(state.tasks_of_service(service).filter(|task| task.is_wanted()));
+    let mut leaving = Vec::from_iter(wanted.iter().filter_map(|task| state.predecessor(task)));
+    // With `start-first`, a successor does not name its predecessor, and only shares its slot. The
+    // tasks of a global service have no slots.
+    wanted.retain(|task| task.slot != 0);
+    wanted
+        .sort_by_key(|task| (task.slot, task.meta.created, task.status.state < TaskState::Running));
+    let pairs = wanted.array_windows().filter(|[older, newer]| older.slot == newer.slot);
+    leaving.extend(pairs.map(|[older, _]| *older));
+    leaving.retain(|task| task.is_wanted());
+    leaving.sort_by_key(|task| &task.id);
+    leaving.dedup_by_key(|task| &task.id);
+    leaving
 }

@@ -467,3 +467,36 @@ fn one_call_has_a_bound_and_the_next_goes_on() {
     }
     assert_eq!(sizes, [3, 3, 1]);
 }
+
+#[test]
+fn updates_that_start_first_keep_the_spread_although_one_node_has_more_tasks() {
+    // Replicas, parallelism and preferences.
+    let cases: [(i64, i64, &[&str]); 4] =
+        [(3, 1, &[]), (6, 2, &[]), (3, 0, &[]), (2, 1, &["node.labels.zone"])];
+    for (replicas, parallelism, descriptors) in cases {
+        let mut world = labelled(&[("n1", "a", ""), ("n2", "a", ""), ("n3", "b", "")]);
+        world.service("ballast", 3, &[], |spec| {
+            let on_n3 = place(|placement| placement.constraints = Some(vec!["node.id==n3".into()]));
+            spec.task_template.as_mut().unwrap().placement = on_n3;
+        });
+        world.run();
+        world.service("web", replicas, &[], |spec| {
+            prefer(spec, descriptors);
+            let config = spec.update_config.get_or_insert_default();
+            config.order = Some(docker::ServiceSpecUpdateConfigOrderEnum::START_FIRST);
+            config.parallelism = Some(parallelism);
+        });
+        world.run();
+        let even = tally(&world, "web");
+        for round in 0..4 {
+            world.update("web");
+            for _ in 0..10 {
+                world.run();
+                world.pass(10_000);
+            }
+            let version = world.of("web").spec_version;
+            assert!(world.running("web").iter().all(|task| task.spec_version == version));
+            assert_eq!(tally(&world, "web"), even, "{replicas} replicas, update {round}");
+        }
+    }
+}
