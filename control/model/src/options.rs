@@ -228,6 +228,10 @@ pub struct ServiceOptions {
     /// Ids of its networks that belong to its stack. Only nodes have them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stack_networks: Vec<String>,
+    /// Whether it was removed, and is in the table only for its stopping tasks. Each node sets this
+    /// itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_removed: bool,
 }
 
 /// Why a label is refused.

@@ -2,7 +2,7 @@
 //! which runner gets which order. It is pure.
 use crate::{
     container::task_of,
-    removed::with_policies,
+    removed::with_removed_services,
     runner::{NetworkOwners, Order, RunnerContext, run},
     saved::SavedAssignment,
 };
@@ -60,7 +60,8 @@ pub(crate) async fn dispatch(
         if let Some(mut assignment) = assignment {
             if let Some(before) = &applied {
                 let running = LazyCell::new(|| running_tasks(&context));
-                assignment = with_policies(&before.table, assignment, |id| running.contains(id));
+                assignment =
+                    with_removed_services(&before.table, assignment, |id| running.contains(id));
             }
             applied = Some(Arc::clone(&assignment));
             saved.update(&assignment);

@@ -9,7 +9,7 @@ use crate::{
     checks::ResultFetcher,
     http::{self, HttpCopy},
     owner_watch::OwnerWatch,
-    removed::with_policies,
+    removed::with_removed_services,
     reports::Reports,
     saved::{ASSIGNMENT_FILE, SavedAssignment, load_assignment},
     session::{Session, SessionConfig, SessionHandler},
@@ -166,7 +166,7 @@ impl SessionHandler for Follower {
                     );
                 }
                 let runs = |task: &str| self.plane.netns_of(task).is_some();
-                self.assignments.send_replace(Some(with_policies(
+                self.assignments.send_replace(Some(with_removed_services(
                     &last.table,
                     Arc::new(next),
                     runs,

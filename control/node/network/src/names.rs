@@ -117,12 +117,15 @@ pub(crate) fn publish(zone: &mut PublicZone, service: &TableService, nodes: &[Ip
     }
 }
 
-/// `None` if the service has neither a VIP nor a task on the network.
+/// `None` if the service was removed, or has neither a VIP nor a task on the network.
 fn names_on<'s>(
     network: &str,
     service: &'s TableService,
     states: &TaskStates<'_>,
 ) -> Option<ServiceNames<'s>> {
+    if service.options.is_removed {
+        return None;
+    }
     let on_network = |all: &'s [NetAddresses]| all.iter().find(|at| at.network_id == network);
     let vip = on_network(&service.vips);
     let states = states.of(service);

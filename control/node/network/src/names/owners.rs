@@ -12,6 +12,7 @@ pub(super) struct Owners<'t>(HashMap<String, &'t TableService>);
 impl<'t> Owners<'t> {
     pub(super) fn of(table: &'t NodeTable) -> Owners<'t> {
         let services = table.services.iter().filter(|service| !service.is_container());
+        let services = services.filter(|service| !service.options.is_removed);
         Owners(services.map(|service| (service.name.to_ascii_lowercase(), service)).collect())
     }
 

@@ -161,3 +161,13 @@ fn another_stack_cannot_take_a_name_with_dots() {
         assert_eq!(addresses, [IpAddr::from([10, 0, 1, 2])], "{name}");
     }
 }
+
+#[test]
+fn a_removed_service_has_no_name_while_its_tasks_stop() {
+    let mut table = node_table();
+    table.services.iter_mut().for_each(|service| service.options.is_removed = true);
+    let names = name_table(&table, &Default::default());
+    for name in ["rr", "tasks.rr"] {
+        assert_eq!(names.find(&["a".to_owned()], name), None, "{name}");
+    }
+}

@@ -23,7 +23,10 @@ impl Plane {
         }
         let (own, of_mesh) = {
             let desired = self.core.read();
-            let of_mesh = desired.table.services.iter().flat_map(TableService::all_ports);
+            // A removed service keeps its ports only as long as nobody else wants them.
+            let services =
+                desired.table.services.iter().filter(|service| !service.options.is_removed);
+            let of_mesh = services.flat_map(TableService::all_ports);
             let of_mesh: BTreeSet<PortKey> = of_mesh.map(|p| (p.protocol, p.published)).collect();
             (desired.node.own_ports.clone(), of_mesh)
         };

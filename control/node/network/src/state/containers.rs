@@ -122,7 +122,7 @@ impl NodeState {
             let what = if key.0 == UDP { "data path" } else { "control" };
             return Some(format!("the cluster, as its {what} port"));
         }
-        let mut services = self.table.services.iter();
+        let mut services = self.table.services.iter().filter(|service| !service.options.is_removed);
         let service = services.find(|s| s.all_ports().any(|p| (p.protocol, p.published) == key));
         let service = service.map(|service| format!("service {}", service.name));
         service.or_else(|| self.container_with_port(key, true))
