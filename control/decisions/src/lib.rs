@@ -89,8 +89,8 @@ pub use liveness::{Clocks, HEARTBEAT, HOST_SHUT_DOWN, Silence, daemon_ends};
 pub use needs::{Needs, needs};
 pub use networks::{NetworkUser, network_user};
 pub use orchestrator::{
-    Orchestrator, REBALANCE_LABEL, Revision, continued_tasks, next_due, offline, orchestrate,
-    revise, roll_back, take_rebalance_once,
+    Orchestrator, REBALANCE_LABEL, Revision, continued_tasks, finished_at, next_due, offline,
+    orchestrate, revise, roll_back, take_rebalance_once,
 };
 pub use own_ports::OwnPort;
 pub use policy_gaps::{PolicyGap, check_policy_gaps, unfiltered_network};

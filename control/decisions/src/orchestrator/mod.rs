@@ -35,6 +35,7 @@ mod work_queue;
 
 pub(crate) use rebalance::nearer_move;
 pub use rebalance::{REBALANCE_LABEL, take_rebalance_once};
+pub use restart::finished_at;
 pub use returning::continued_tasks;
 pub use revision::{Revision, revise, roll_back};
 pub(crate) use updater::monitor;

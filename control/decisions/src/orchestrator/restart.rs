@@ -6,11 +6,12 @@ use super::{
 };
 use crate::spec::nanos;
 use shoal_model::{
-    MadeBy, PlacementGroup, Service, SharedNetwork, Task, TaskState, Timestamp,
+    MadeBy, PlacementGroup, Service, SharedNetwork, State, Task, TaskState, Timestamp,
     bugs::{self, Bug},
     docker::TaskSpecRestartPolicyConditionEnum as Condition,
+    replicas_of,
 };
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 /// Docker's default delay between the end of a task and the start of its replacement.
 const DEFAULT_DELAY: Duration = Duration::from_secs(5);
@@ -85,6 +86,33 @@ fn has_finished(service: &Service, task: &Task) -> bool {
     task.status.state == TaskState::Complete
         && task.times.stop_requested.is_none()
         && service.may_finish()
+}
+
+/// When the last task of a replicated or global service has exited, if all its tasks have exited
+/// with 0 and none is restarted.
+pub fn finished_at(state: &State, service: &Service) -> Option<Timestamp> {
+    if service.mode().is_job() || state.tasks_of_service(&service.id).any(Task::is_wanted) {
+        return None;
+    }
+    let mut tasks = Vec::from_iter(state.tasks_of_service(&service.id));
+    tasks.sort_by_key(|task| task.meta.created);
+    let newest = BTreeMap::from_iter(tasks.into_iter().map(|task| {
+        let node = if service.mode().is_global() { task.node_id.as_deref() } else { None };
+        ((task.slot, node), task)
+    }));
+    let is_done = |task: &&Task| {
+        let condition = task.spec.restart_policy.as_ref().and_then(|policy| policy.condition);
+        let stays_ended = matches!(condition, Some(Condition::NONE | Condition::ON_FAILURE));
+        task.spec_version == service.spec_version
+            && task.status.state == TaskState::Complete
+            && task.times.stop_requested.is_none()
+            && (stays_ended || service.may_finish())
+    };
+    let has_all_slots = newest.len() as u64 >= replicas_of(&service.spec);
+    if !has_all_slots || !newest.values().all(is_done) {
+        return None;
+    }
+    newest.values().map(|task| task.status.since).max()
 }
 
 /// Whether its node has stopped it because the task whose network it shared has ended.

@@ -7,7 +7,7 @@ use crate::times::rfc3339;
 use serde_json::{Value, json};
 use shoal_model::{
     EndpointState, JobStatus, NetAddresses, PublishedPort, Service, ServiceTaskCounts, State,
-    UpdateState, UpdateStatus,
+    Timestamp, UpdateState, UpdateStatus,
     docker::{self, EndpointPortConfigPublishModeEnum as PublishMode},
     host_mode_ports, protocol_number,
 };
@@ -27,6 +27,8 @@ pub(crate) struct ServiceView {
     /// Prefix lengths of its VIPs' networks.
     prefixes: Vec<u8>,
     tally: Option<ServiceTaskCounts>,
+    /// When its last task has exited, if it has done its work.
+    finished: Option<Timestamp>,
 }
 
 impl ServiceView {
@@ -41,7 +43,23 @@ impl ServiceView {
             service: shared.unwrap_or_else(|| Arc::new(service.clone())),
             prefixes: vips.map(prefix).collect(),
             tally: status.then(|| ServiceTaskCounts::of(state, service)),
+            finished: shoal_decisions::finished_at(state, service),
         }
+    }
+
+    /// Docker's client waits for running tasks, unless an update is reported as completed. Without such
+    /// a status, it would wait forever for a service that runs once, such as a migration.
+    fn update_status(&self) -> Option<docker::ServiceUpdateStatus> {
+        if let Some(status) = &self.service.update_status {
+            return Some(update_status(status));
+        }
+        let finished = self.finished?;
+        Some(docker::ServiceUpdateStatus {
+            state: Some(update_state(UpdateState::Completed)),
+            started_at: Some(rfc3339(self.service.meta.created)),
+            completed_at: Some(rfc3339(finished)),
+            message: Some("all tasks have finished".to_owned()),
+        })
     }
 
     /// The service as `GET /services/{id}` returns it.
@@ -54,7 +72,7 @@ impl ServiceView {
             updated_at: Some(rfc3339(service.meta.updated)),
             spec: None,
             endpoint: Some(endpoint(service, &self.prefixes)),
-            update_status: service.update_status.as_ref().map(update_status),
+            update_status: self.update_status(),
             service_status: self.tally.map(counts),
             job_status: service.job_status.as_ref().map(job_status),
         });

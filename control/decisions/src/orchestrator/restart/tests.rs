@@ -233,3 +233,29 @@ fn a_step_that_may_finish_runs_once_for_each_update_and_again_after_a_failure() 
     let update = world.of("step").update_status.as_ref().unwrap();
     assert_eq!(update.state, shoal_model::UpdateState::Completed);
 }
+
+#[test]
+fn a_service_has_finished_once_all_its_tasks_have_succeeded_for_good() {
+    for (condition, end, expected) in [
+        (Condition::ON_FAILURE, TaskState::Complete, true),
+        (Condition::NONE, TaskState::Complete, true),
+        (Condition::ANY, TaskState::Complete, false),
+        (Condition::ON_FAILURE, TaskState::Failed, false),
+        (Condition::NONE, TaskState::Failed, false),
+    ] {
+        let mut world =
+            service(TaskSpecRestartPolicy { condition: Some(condition), ..Default::default() });
+        let has_finished =
+            |world: &World| super::finished_at(&world.state, world.of("web")).is_some();
+        assert!(!has_finished(&world));
+        let task = world.running("web")[0].id.clone();
+        world.end(&task, end);
+        world.run();
+        assert_eq!(has_finished(&world), expected, "{condition:?} {end:?}");
+        world.scale("web", 2);
+        assert!(!has_finished(&world), "the second replica has not run");
+        world.scale("web", 1);
+        world.update("web");
+        assert!(!has_finished(&world), "the new release has not run");
+    }
+}
