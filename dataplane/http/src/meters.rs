@@ -192,7 +192,8 @@ impl Counts {
         }
         page.begin(refused);
         for (name, counts) in callers {
-            for (reason, count) in REASONS.iter().zip(counts.refused.0).filter(|one| one.1 > 0) {
+            // Zeros too, so that Prometheus sees the first rejections as an increase.
+            for (reason, count) in REASONS.iter().zip(counts.refused.0) {
                 page.row(format_args!("{{caller={},reason=\"{reason}\"}} {count}", quoted(name)));
             }
         }
@@ -300,6 +301,13 @@ fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_callers_rejections_are_zero_before_the_first() {
+        let callers = BTreeMap::from([("web".to_owned(), CallerCounts::default())]);
+        let text = Counts::default().mesh_text(&callers);
+        assert!(text.contains("refused_total{caller=\"web\",reason=\"no_task\"} 0"), "{text}");
+    }
 
     #[test]
     fn workers_add_up_and_names_stay_text_and_codes_are_bounded() {

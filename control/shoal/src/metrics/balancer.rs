@@ -63,12 +63,14 @@ pub(super) fn load_balancer(
          connections.",
         &LABELS,
     )?;
+    // Zeros too, so that Prometheus sees a backend's first ejection as an increase.
+    let mut totals = BTreeMap::from_iter(all.iter().map(|(labels, ..)| (*labels, 0)));
     let of_ports = counters.ejections.iter().map(|((task, _port), ejection)| (task, ejection));
     for (task, ejection) in of_ports.chain(&counters.verdicts) {
         let Some(backend) = backends.get(task) else { continue };
-        let labels = [backend.service, backend.task, backend.node];
-        ejections.with_label_values(&labels).inc_by(ejection.total);
+        *totals.entry([backend.task, backend.node, backend.service]).or_default() += ejection.total;
     }
+    written.add(&ejections, totals.into_iter());
     tcp(families, counters, backends)?;
     let labels = ["service", "backend", "direction"];
     let bytes = families.counter(
@@ -231,7 +233,9 @@ mod tests {
         counter("shoal_lb_drops_total", &["reason"]).with_label_values(&["denied"]).inc_by(3);
         let total = counter("shoal_lb_connections_total", &LABELS);
         let active = gauge("shoal_lb_active_connections", &LABELS);
+        let ejections = counter("shoal_lb_ejections_total", &LABELS);
         for (labels, stats) in tasks.iter().zip(counters.backends.values()) {
+            ejections.with_label_values(labels).inc_by(0);
             total.with_label_values(labels).inc_by(stats.connections);
             active.with_label_values(labels).set(stats.active.max(0));
         }
