@@ -1,5 +1,5 @@
 //! Warnings about specifications that are valid, but that a well-known protocol does not work with.
-use shoal_model::{HTTP_PORTS_LABEL, docker::ServiceSpec, requested_ports};
+use shoal_model::{HTTP_PORTS_LABEL, docker::ServiceSpec, replicas_of, requested_ports};
 use shoal_routes::RequestOptions;
 
 const UDP: u8 = 17;
@@ -19,7 +19,8 @@ const NOT_HTTP: [(u16, &str); 9] = [
 ];
 
 pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
-    tftp(spec).into_iter().chain(redis_cluster(spec)).chain(not_http(spec)).collect()
+    let single = [tftp(spec), redis_cluster(spec), rabbitmq_cluster(spec)];
+    single.into_iter().flatten().chain(not_http(spec)).collect()
 }
 
 fn tftp(spec: &ServiceSpec) -> Option<String> {
@@ -46,6 +47,19 @@ fn redis_cluster(spec: &ServiceSpec) -> Option<String> {
         "--cluster-enabled: Redis and Valkey store their peers' task addresses, so the cluster \
          stays down after all of its members restart. Give each member a service with a fixed \
          ipv4_address, and pass that address to --cluster-announce-ip"
+            .to_owned()
+    })
+}
+
+fn rabbitmq_cluster(spec: &ServiceSpec) -> Option<String> {
+    let container = spec.task_template.as_ref()?.container_spec.as_ref()?;
+    let repository = container.image.as_deref()?.split('@').next()?;
+    let software = repository.rsplit('/').next()?.split(':').next()?;
+    let has_own_names = container.hostname.as_deref().is_some_and(|name| name.contains("{{"));
+    (software == "rabbitmq" && replicas_of(spec) > 1 && !has_own_names).then(|| {
+        "RabbitMQ's DNS peer discovery forms no cluster, because a reverse lookup gives a task's \
+         name instead of its hostname. Set the hostname to mq-{{.Task.Slot}}, and list \
+         rabbit@mq-1, rabbit@mq-2 and so on in cluster_formation.classic_config.nodes"
             .to_owned()
     })
 }
@@ -105,6 +119,23 @@ mod tests {
         ] {
             let found = of(json!({"TaskTemplate": {"ContainerSpec": container}}));
             assert_eq!(found.len(), count, "{container}");
+        }
+    }
+
+    #[test]
+    fn only_rabbitmq_replicas_without_hostnames_of_their_own_get_a_warning() {
+        for (image, replicas, hostname, count) in [
+            ("rabbitmq:4-management", 3, None, 1),
+            ("registry.test:5000/bitnami/rabbitmq@sha256:00", 2, Some("mq"), 1),
+            ("rabbitmq", 3, Some("mq-{{.Task.Slot}}"), 0),
+            ("rabbitmq", 1, None, 0),
+            ("rabbitmq/exporter", 3, None, 0),
+        ] {
+            let found = of(json!({
+                "TaskTemplate": {"ContainerSpec": {"Image": image, "Hostname": hostname}},
+                "Mode": {"Replicated": {"Replicas": replicas}},
+            }));
+            assert_eq!(found.len(), count, "{image} {replicas} {hostname:?}");
         }
     }
 
