@@ -42,10 +42,12 @@ use http::{
 use hyper::body::Body as _;
 use place::Place;
 use replay::Replay;
-use std::{borrow::Cow, io, net::IpAddr, rc::Rc, time::Duration};
+use std::{borrow::Cow, fmt::Display, io, net::IpAddr, rc::Rc, time::Duration};
 
 /// A body with `Expect` is sent after this time, if the server says nothing.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// Time between a worker's warnings about the responses of one server, so that none can fill the log.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a request that had a connection got no response.
 #[derive(Debug, thiserror::Error)]
@@ -373,7 +375,28 @@ fn after_failure(
         retrying = is_sent_again,
         "a request has failed"
     );
+    warn_of_rejected_response(&search.pool, &lease.peer, failure, now);
     (!is_sent_again).then(|| search.refuse(refusal, status))
+}
+
+/// The server's own log shows a success, so only the proxy can tell why the client gets 502.
+fn warn_of_rejected_response(pool: &Pool, peer: &Peer, failure: &Failure, now: Duration) {
+    let reason: &dyn Display = match failure {
+        Failure::Malformed(malformed) => malformed,
+        Failure::Unasked => failure,
+        _ => return,
+    };
+    let logged = &peer.server.rejection_logged;
+    if logged.get().is_some_and(|last| now < last + WARNING_INTERVAL) {
+        return;
+    }
+    logged.set(Some(now));
+    tracing::warn!(
+        service = ?pool.plan.name,
+        server = %peer.target,
+        "rejected a response: {reason}. Correct the server's response, or the port and \
+         scheme in the service's labels"
+    );
 }
 
 /// `new_host`: the client's `Host` is replaced, by this one or else by the server's address.

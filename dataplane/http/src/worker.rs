@@ -326,6 +326,7 @@ impl Worker {
                     page: target.is_task().then(|| Page::new(target.name(), target.port)),
                     attempts,
                     is_reported: Cell::new(false),
+                    rejection_logged: Cell::new(None),
                     departure: Departure::new(target.clone(), service.clone()),
                 })
             };

@@ -23,13 +23,13 @@ const MAX_TRAILERS: usize = 16 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Malformed {
-    #[error("it is not HTTP/1")]
+    #[error("it is not HTTP/1, or one of its headers is invalid")]
     Syntax,
     #[error("its head, its trailers or the line before a chunk are too long")]
     TooLarge,
     #[error("its length is unclear")]
     Length,
-    #[error("it has a transfer coding other than chunked")]
+    #[error("its Transfer-Encoding is repeated, is not chunked, or is used with HTTP/1.0")]
     Coding,
 }
 

@@ -27,6 +27,8 @@ pub(crate) struct Server {
     pub(crate) page: Option<Rc<Page>>,
     /// Whether the log says already that it cannot be reached.
     pub(crate) is_reported: Cell<bool>,
+    /// When the log last said that one of its responses was rejected.
+    pub(crate) rejection_logged: Cell<Option<Duration>>,
     pub(crate) departure: Departure,
 }
 

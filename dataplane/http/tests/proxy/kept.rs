@@ -191,6 +191,46 @@ async fn a_task_that_switches_protocols_before_the_body_gets_that_first() {
     assert_eq!([hear(&mut client, 5).await, hear(&mut server, 6).await], ["hello", "{}more"]);
 }
 
+fn log_lines(fixture: &Fixture, text: &str) -> Vec<String> {
+    let log = std::fs::read_to_string(&fixture.launch.log).unwrap();
+    log.lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
+}
+
+async fn first_log_line(fixture: &Fixture, text: &str) -> String {
+    let written = async {
+        while log_lines(fixture, text).is_empty() {
+            sleep(10 * MS).await;
+        }
+    };
+    timeout(PATIENCE, written).await.unwrap();
+    log_lines(fixture, text).remove(0)
+}
+
+#[tokio::test]
+async fn the_log_says_once_why_the_responses_of_a_task_are_rejected() {
+    const WARNING: &str = "rejected a response";
+    let chunked = "Transfer-Encoding: chunked\r\n";
+    for (response, reason) in [
+        (format!("{OK}{chunked}{chunked}\r\n0\r\n\r\n"), "Transfer-Encoding is repeated"),
+        (format!("{OK}Content-Length: 1, 2\r\n\r\n"), "length is unclear"),
+        (format!("{OK}Two Words: a\r\n\r\n"), "headers is invalid"),
+        ("HTTP/1.1 101 Switching\r\nUpgrade: tcp\r\n\r\n".to_owned(), "not asked for"),
+    ] {
+        let post = format!("{POST}Content-Length: 0\r\n\r\n");
+        let (f, listener, mut client, mut server) = begin(&post).await;
+        say(&mut server, &response).await;
+        assert!(head(&mut client).await.starts_with("HTTP/1.1 502"));
+        hear(&mut client, "Bad Gateway".len()).await;
+        let warning = first_log_line(&f, WARNING).await;
+        assert!(warning.contains(reason) && warning.contains("app"), "{warning}");
+
+        say(&mut client, &post).await;
+        say(&mut accept(&listener).await, &response).await;
+        assert!(head(&mut client).await.starts_with("HTTP/1.1 502"));
+        assert_eq!(log_lines(&f, WARNING).len(), 1);
+    }
+}
+
 #[tokio::test]
 async fn a_response_may_have_hundreds_of_headers() {
     let (_f, _, mut client, mut server) = begin(GET).await;
