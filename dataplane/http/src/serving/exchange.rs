@@ -68,6 +68,9 @@ pub(super) fn begin(
         Body::EMPTY
     } else {
         progress.begin();
+        if !is_http1 {
+            http2::warn_of_expectation(&head);
+        }
         // A stream of gRPC may be silent for long.
         let may_pause = !is_http1 && body.size_hint().exact().is_none();
         Body::Other(Box::new(FromClient {

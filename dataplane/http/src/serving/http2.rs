@@ -8,11 +8,12 @@ use super::{
 };
 use crate::{
     caller::{Bound, Permit},
-    cores::{preview::Frames, responses::MAX_HEAD},
+    cores::{headers, preview::Frames, responses::MAX_HEAD},
     meters::Refusal,
     worker::Worker,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use http::request::Parts;
 use hyper::{
     body::{Body as _, Incoming},
     server::conn::http2::Builder,
@@ -26,6 +27,7 @@ use std::{
     mem,
     pin::{Pin, pin},
     rc::{Rc, Weak},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -140,6 +142,25 @@ pub(super) async fn serve(client: Rc<Client>, mut wire: Wire) {
         }
         timer.as_mut().reset(Instant::now() + pause);
     }
+}
+
+/// hyper cannot send an interim response in HTTP/2, so a client that expects one waits for its own
+/// time limit. Warns once per process, so that no client can fill the log.
+pub(super) fn warn_of_expectation(head: &Parts) {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    if !headers::expects_continue(&head.headers) {
+        return;
+    }
+    let host = head.uri.host();
+    if HAS_WARNED.swap(true, Relaxed) {
+        tracing::debug!(?host, "an HTTP/2 client gets no 100 Continue");
+        return;
+    }
+    tracing::warn!(
+        ?host,
+        "a client sent Expect: 100-continue over HTTP/2, where the proxy cannot send 100 Continue. \
+         Its uploads may start late or time out. Make the client use HTTP/1.1, or omit the header"
+    );
 }
 
 /// Discards the rest of a request's body. h2 resets the stream once this and the response have ended.

@@ -146,7 +146,7 @@ async fn the_stream_of_a_refused_upload_is_reset_without_an_error_and_only_after
     let block = fields.map(|(name, value)| format!("\0{}{}", sized(name), sized(value))).concat();
     let start = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let length = char::from(block.len() as u8);
-    let (_f, _, mut client, mut server) =
+    let (f, _, mut client, mut server) =
         begin(&format!("{start}\0\0{length}\x01\x04\0\0\0\x01{block}")).await;
 
     let refused_at = Instant::now();
@@ -166,6 +166,8 @@ async fn the_stream_of_a_refused_upload_is_reset_without_an_error_and_only_after
     assert_eq!(body, b"no");
     assert_eq!(reason, [0; 4]);
     assert!(refused_at.elapsed() >= 250 * MS, "{:?}", refused_at.elapsed());
+    let warning = first_log_line(&f, "cannot send 100 Continue").await;
+    assert!(warning.contains("app.test") && warning.contains("use HTTP/1.1"), "{warning}");
 }
 
 #[tokio::test]
