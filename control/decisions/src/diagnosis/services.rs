@@ -1,4 +1,5 @@
 //! Services whose tasks do not run, with the cause, and updates that have stopped.
+mod listening;
 mod slots;
 mod transport;
 mod updates;
@@ -375,6 +376,15 @@ impl<'a> Case<'a> {
             Fault::SecretMissing => {
                 "create it again, and update the service with --secret-add or --config-add"
                     .to_owned()
+            }
+            _ if task.status.failure() == FailureCause::Exit
+                && let Some(own) = listening::own_name(self.service, task) =>
+            {
+                format!(
+                    "see `shoal service logs {name}`; if the server cannot bind to {own}, make it \
+                     listen on 0.0.0.0, because that name can resolve to the service's VIP; \
+                     otherwise correct its command, image or environment"
+                )
             }
             _ => format!(
                 "see `shoal service logs {name}` and `shoal service ps --no-trunc {name}`, and \

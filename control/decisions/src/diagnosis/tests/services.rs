@@ -339,6 +339,36 @@ fn a_running_task_that_does_not_serve_is_named_with_its_reason() {
     assert!(found.remedy.contains("0.0.0.0"), "{found:?}");
 }
 
+/// The remedy for the crashing service `api`, after this change to its container.
+fn remedy_for_crashes(edit: impl FnOnce(&mut docker::TaskSpecContainerSpec)) -> String {
+    let mut scene = Scene::healthy();
+    scene.world.service("api", 1, &[], |spec| {
+        edit(spec.task_template.as_mut().unwrap().container_spec.as_mut().unwrap());
+    });
+    scene.crash("api", 3, "task: non-zero exit (1)");
+    scene.only().remedy
+}
+
+#[test]
+fn a_crashing_server_that_binds_to_its_services_name_is_told_to_listen_on_all_addresses() {
+    const HINT: &str = "cannot bind to api, make it listen on 0.0.0.0";
+    for (command, has_hint) in [
+        ("serve -b api:80", true),
+        ("serve --listen=http://API:80", true),
+        ("serve --bind api-2", false),
+        ("serve --advertise-addr api", false),
+        ("api --host 0.0.0.0", false),
+    ] {
+        let arguments = command.split(' ').map(str::to_owned).collect();
+        let remedy = remedy_for_crashes(|container| container.args = Some(arguments));
+        assert_eq!(remedy.contains(HINT), has_hint, "{command}: {remedy}");
+    }
+    for (variable, has_hint) in [("LISTENERS=tcp://api:9092", true), ("DB_USER=api", false)] {
+        let remedy = remedy_for_crashes(|container| container.env = Some(vec![variable.into()]));
+        assert_eq!(remedy.contains(HINT), has_hint, "{variable}: {remedy}");
+    }
+}
+
 #[test]
 fn failures_are_not_named_when_a_successor_has_come_further() {
     let mut scene = Scene::healthy();
