@@ -1,4 +1,5 @@
 use crate::{Channel, Judge, Lineup, Outcomes, ROUND, Source, tests::world::Random};
+use shoal_common::effort::short_or_long;
 use std::time::Duration;
 
 const SEEDS: u64 = 40;
@@ -24,6 +25,11 @@ struct Traffic {
 const TCP: Traffic =
     Traffic { source: Source::Connections, rate: 0.5, lost: 0.0, failed: 0.0, is_hung: false };
 const UDP: Traffic = Traffic { source: Source::Datagrams, ..TCP };
+
+/// For traffic that gets no verdict, and so takes all rounds.
+fn harmless_seeds() -> u64 {
+    short_or_long(SEEDS / 10, SEEDS)
+}
 
 fn outcomes(traffic: Traffic, random: &mut Random) -> Outcomes {
     let mut outcomes = Outcomes::default();
@@ -79,7 +85,7 @@ fn losses_on_several_channels_are_evidence_together() {
 fn a_task_does_not_stand_out_for_its_mix_of_traffic() {
     let line = Traffic { lost: 0.005, ..TCP };
     let syslog = |rate| Traffic { rate, lost: 1.0, ..UDP };
-    for seed in 0..SEEDS {
+    for seed in 0..harmless_seeds() {
         for elsewhere in [0.0, 0.02, 0.5] {
             let found = first_verdict(seed, &[line, syslog(elsewhere)], &[line, syslog(1.0)]);
             assert_eq!(found, None, "seed {seed}, {elsewhere}");
@@ -106,7 +112,7 @@ fn silence_on_several_channels_is_evidence_together() {
 #[test]
 fn long_polls_beside_other_traffic_are_no_silence() {
     let polls = |rate| Traffic { rate, is_hung: true, ..TCP };
-    for seed in 0..SEEDS {
+    for seed in 0..harmless_seeds() {
         for elsewhere in [0.02, 0.5] {
             let ordinary = [TCP, polls(elsewhere), polls(elsewhere)];
             let found = first_verdict(seed, &ordinary, &[TCP, polls(1.0), polls(1.0)]);
@@ -132,7 +138,7 @@ fn failures_on_several_channels_are_evidence_together() {
 #[test]
 fn rare_failures_at_many_ports_do_not_add_up_to_a_verdict() {
     let all = [Traffic { rate: 0.25, failed: 0.02, ..TCP }; 32];
-    for seed in 0..SEEDS {
+    for seed in 0..harmless_seeds() {
         assert_eq!(first_verdict(seed, &all, &all), None, "seed {seed}");
     }
 }
@@ -140,7 +146,7 @@ fn rare_failures_at_many_ports_do_not_add_up_to_a_verdict() {
 #[test]
 fn a_task_does_not_stand_out_for_more_traffic_at_a_port_where_all_tasks_fail() {
     let scanned = |rate| Traffic { rate, failed: 0.5, ..TCP };
-    for seed in 0..SEEDS {
+    for seed in 0..harmless_seeds() {
         for elsewhere in [0.0, 0.02, 0.5] {
             let found = first_verdict(seed, &[TCP, scanned(elsewhere)], &[TCP, scanned(1.0)]);
             assert_eq!(found, None, "seed {seed}, {elsewhere}");

@@ -4,6 +4,7 @@ use super::{
     world::Random,
 };
 use crate::Source;
+use shoal_common::effort::short_or_long;
 use std::time::Duration;
 
 const RUNS: u64 = 50;
@@ -54,15 +55,16 @@ fn all_reset(share: f64) -> impl FnMut(Probe, &mut Random) -> Fate {
 
 #[test]
 fn a_task_that_resets_costs_a_short_outage_and_gets_its_share_back_afterwards() {
+    let runs = short_or_long(RUNS / 10, RUNS);
     for time in CALM {
         let mut over = 0;
-        for seed in 0..RUNS {
+        for seed in 0..runs {
             let mut probers = calm(seed, time);
             over += u64::from(probers.run(FAULT, first_task_resets()).outage() > OUTAGE_LIMIT);
             probers.run(RECOVERY, |_, _| Fate::Answer);
             assert!(probers.avoid_none(), "seed {seed}, after {time:?}");
         }
-        assert!(100 * over < RUNS, "{over} of {RUNS} runs, after {time:?}");
+        assert!(100 * over < runs, "{over} of {runs} runs, after {time:?}");
     }
 }
 
