@@ -5,6 +5,7 @@ use crate::{
     fixture::{sh, sh_fails, sh_until},
 };
 use anyhow::ensure;
+use shoal_common::effort::short_or_long;
 use shoal_tests::{
     Access::{self, Beside, DoubleNat, Ipv6Only, Nat, NoUdp, Public, RandomNat},
     Node, RunningTask, Segment, Sites, WEB_IMAGE, address, earlier_program, http_get,
@@ -20,6 +21,7 @@ use std::{
 
 const MANUAL: &str = include_str!("../../../docs/examples/home-server/README.md");
 const COPIES: &str = "shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.State}}'";
+const FEED_NODES: &str = "shoal service ps -f desired-state=running --format '{{.Node}}' site_feed";
 /// Travels in requests and volumes, and must not be readable on the way.
 const PAYLOAD: &str = "only-for-the-two-ends";
 /// The first node is the manager, and so the relay.
@@ -349,6 +351,28 @@ fn visit_home_server(sites: &Sites) {
     }
 }
 
+fn move_feed_to_vps(sites: &Sites) {
+    let vps = sites.node(0);
+    sh(vps, "shoal node update --availability pause node2");
+    sh(vps, "shoal service update -d --force site_feed");
+    sh_until(vps, FEED_NODES, "node1");
+    sh(vps, "shoal node update --availability active node2");
+}
+
+/// Follows the page through the outage, which leaves `feed` on the VPS.
+fn unplug_home_for_a_while(sites: &Sites) {
+    let (unplugged, plugged) = split(split(MANUAL, "Unplug the line").1, "Plug it in again");
+    let site = || sites.running_tasks("site_web").unwrap().remove(0).pid;
+    let first_process = site();
+    sites.cut(1).unwrap();
+    follow(sites.nodes(), unplugged, str::to_owned);
+    sh_until(sites.node(0), FEED_NODES, "node1");
+    sites.heal(1).unwrap();
+    follow(sites.nodes(), split(plugged, "Make it public").0, str::to_owned);
+    visit_home_server(sites);
+    assert_eq!(site(), first_process);
+}
+
 #[test]
 fn the_manuals_home_server_sees_the_visitors_of_its_vps_and_leaves_from_there() {
     let sites = Sites::start(&[Public, DoubleNat]).unwrap();
@@ -359,17 +383,13 @@ fn the_manuals_home_server_sees_the_visitors_of_its_vps_and_leaves_from_there() 
     call_partner_from_home(&sites);
 
     let vps = sites.node(0);
-    let nodes = "shoal service ps -f desired-state=running --format '{{.Node}}' site_feed";
-    sh(
-        vps,
-        "shoal node update --availability pause node2; shoal service update -d --force site_feed",
-    );
-    sh_until(vps, nodes, "node1");
-    sh(vps, "shoal node update --availability active node2");
+    // The outage takes half a minute.
+    short_or_long::<fn(&Sites)>(move_feed_to_vps, unplug_home_for_a_while)(&sites);
     crate::status::advised(vps, "caller-far", "service site_feed")
         .saying("ms from site_web on node2")
         .follow("shoal service update --rebalance *", &[]);
-    assert_eq!(sh(vps, nodes), "node2");
+    assert_eq!(sh(vps, FEED_NODES), "node2");
+    follow(sites.nodes(), split(MANUAL, "Clean up").1, str::to_owned);
 }
 
 #[test]
