@@ -288,7 +288,9 @@ impl Links {
         mac: [u8; 6],
     ) -> Result<(), LinksError> {
         for address in HOST_VETH_ADDRESSES.into_iter().chain([TASKS_AT_HOST[0]]) {
-            if address.is_ipv6() && !sysctl::has_ipv6() {
+            // The kernel refuses an IPv6 neighbour on an interface with `disable_ipv6`.
+            if address.is_ipv6() && !sysctl::has_ipv6_on(HOST_VETH_PEER) {
+                tracing::debug!(%address, "the host has no IPv6, so this next hop is left out");
                 continue;
             }
             let neighbour = self.handle.neighbours().add(host_index, address);

@@ -537,6 +537,26 @@ fn the_host_has_an_address_and_a_route_on_each_network_of_its_own() {
 }
 
 #[test]
+fn a_host_that_has_disabled_ipv6_gets_its_veth_and_its_ipv4_gateways() {
+    let host = Host::new("no-ipv6");
+    host.run(|| async {
+        std::fs::write("/proc/sys/net/ipv6/conf/all/disable_ipv6", "1").unwrap();
+        let links = Links::new().unwrap();
+        let macs = [[2; 6], [6; 6]];
+        links.ensure_host_veth(macs).await.unwrap();
+        for gateway in ["172.18.0.1/24", "fd00:18::1/64"] {
+            links.add_gateway(gateway.parse().unwrap(), macs).await.unwrap();
+        }
+        assert!(ip(&host.netns, "route get 172.18.0.9").contains("dev shoal-host"));
+        links.remove_gateway("172.18.0.1/24".parse().unwrap(), macs).await.unwrap();
+        let neighbours = ip(&host.netns, "neighbour show nud permanent");
+        assert!(neighbours.contains("169.254.83.104"), "{neighbours}");
+        assert!(neighbours.contains("172.17.83.104"), "{neighbours}");
+        assert_eq!(ip(&host.netns, "-6 address show").trim(), "");
+    });
+}
+
+#[test]
 fn the_host_veth_takes_packets_of_any_size_also_if_an_earlier_version_made_it() {
     let host = Host::new("large");
     host.run(|| async {
