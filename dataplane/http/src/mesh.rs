@@ -154,6 +154,10 @@ impl Link {
         self.plan.borrow().handle_no_request(&self.caller.about.name, sign);
     }
 
+    pub(crate) fn handle_proxy_request(&self) {
+        self.plan.borrow().handle_proxy_request(&self.caller.about.name);
+    }
+
     /// The pool that gets a request. `None`: a policy forbids it.
     pub(crate) fn pool(&self, worker: &Worker, head: &Parts) -> Option<Rc<Pool>> {
         let ways = self.ways.borrow();

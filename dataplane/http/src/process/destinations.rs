@@ -32,6 +32,8 @@ pub(crate) struct DestinationPlan {
     /// Set once a task has responded in HTTP, or the log has a warning that the port may serve another
     /// protocol. Later plans for the same place share it.
     is_settled: Arc<AtomicBool>,
+    /// Set once the log has a warning that the port serves a forward proxy. Shared in the same way.
+    is_known_proxy: Arc<AtomicBool>,
 }
 
 #[derive(Clone)]
@@ -55,6 +57,10 @@ pub(crate) enum NoRequest {
     #[error("a caller has sent data that is not an HTTP request")]
     OtherData,
 }
+
+/// What the log and a caller are told when a port in the mesh is used as a forward proxy.
+pub(crate) const NO_FORWARD_PROXY: &str = "the service mesh does not carry CONNECT or other \
+    requests for a forward proxy. Remove this port from the service's label shoal.http.ports";
 
 impl DestinationPlan {
     /// A number may be given to another VIP or port while connections to the earlier one are open.
@@ -86,6 +92,18 @@ impl DestinationPlan {
             "{sign}. The service mesh carries only cleartext HTTP and gRPC. If this port serves TLS \
              or another protocol, remove it from the service's label shoal.http.ports"
         );
+    }
+
+    /// A caller has sent a request that is meant for a forward proxy. Warns at most once. Such a
+    /// proxy responds in HTTP, so its responses do not settle this.
+    pub(crate) fn handle_proxy_request(&self, caller: &str) {
+        let service = &self.branches[0].service.name;
+        let port = self.at.port;
+        if self.is_known_proxy.swap(true, Relaxed) {
+            tracing::debug!(?service, port, ?caller, "{NO_FORWARD_PROXY}");
+        } else {
+            tracing::warn!(?service, port, ?caller, "{NO_FORWARD_PROXY}");
+        }
     }
 }
 
@@ -171,13 +189,19 @@ fn plan(mesh: &Mesh, id: &str, at: &Destination, old: &Snapshot) -> DestinationP
         })
     });
     let branches = [branch(id, called)].into_iter().chain(canaries).collect();
-    let mut plan =
-        DestinationPlan { at: at.clone(), branches, left: None, is_settled: Arc::default() };
+    let mut plan = DestinationPlan {
+        at: at.clone(),
+        branches,
+        left: None,
+        is_settled: Arc::default(),
+        is_known_proxy: Arc::default(),
+    };
     if let Some(earlier) = old.destinations.get(&at.number)
         && earlier.left.is_none()
         && earlier.is_same_place(&plan)
     {
         plan.is_settled = earlier.is_settled.clone();
+        plan.is_known_proxy = earlier.is_known_proxy.clone();
     }
     plan
 }

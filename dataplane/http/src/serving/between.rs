@@ -9,11 +9,12 @@ use crate::{
     cores::{grpc, headers},
     mesh::Link,
     meters::Refusal,
-    process::destinations::NoRequest,
+    process::destinations::{NO_FORWARD_PROXY, NoRequest},
     upstream::{self, Sending, Session},
     worker::{Seat, Worker},
 };
-use http::{HeaderValue, Method, Response, StatusCode, request::Parts};
+use http::{HeaderValue, Method, Response, StatusCode, Version, request::Parts};
+use hyper::ext::ReasonPhrase;
 use std::{cell::Cell, io, net::Ipv4Addr, rc::Rc, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
@@ -77,6 +78,10 @@ fn admit<'a>(
     session: &'a Session,
     head: &mut Parts,
 ) -> Result<Sending<'a>, StatusCode> {
+    // In HTTP/1, only clients of a forward proxy put a host in the request line (RFC 9112, 3.2).
+    if head.version < Version::HTTP_2 && head.uri.authority().is_some() {
+        link.handle_proxy_request();
+    }
     let admitted = match head.method {
         Method::CONNECT => Err(StatusCode::METHOD_NOT_ALLOWED),
         _ => headers::admit_from_caller(head),
@@ -105,10 +110,19 @@ pub(super) async fn respond(
     });
     let response = match way {
         Ok((pool, sending)) => upstream::forward(worker, pool, head, body, &sending).await,
+        Err(status) if head.method == Method::CONNECT => tunnel_refusal(status),
         Err(status) => plain(status),
     };
     if matches!(response.body(), Body::Task(_) | Body::Switched(_)) {
         link.handle_response();
     }
     if grpc::is_call(head) { in_grpc_form(response) } else { response }
+}
+
+/// Most clients discard the body of a refused `CONNECT`, and many quote its status line instead.
+fn tunnel_refusal(status: StatusCode) -> Response<Body> {
+    let mut response = plain(status);
+    *response.body_mut() = Body::Whole(format!("shoal: {NO_FORWARD_PROXY}\n").into());
+    response.extensions_mut().insert(ReasonPhrase::from_static(NO_FORWARD_PROXY.as_bytes()));
+    response
 }

@@ -5,17 +5,20 @@ use shoal_routes::RequestOptions;
 const UDP: u8 = 17;
 /// RFC 1350.
 const TFTP_PORT: u16 = 69;
-/// Ports of protocols that are not HTTP (IANA's registry). In most of them the server speaks first.
-const NOT_HTTP: [(u16, &str); 9] = [
+/// Usual ports of what the mesh does not carry: forward proxies, and protocols that are not HTTP.
+const NOT_HTTP: [(u16, &str); 12] = [
     (21, "FTP"),
     (22, "SSH"),
     (25, "SMTP"),
     (110, "POP3"),
     (143, "IMAP"),
     (587, "SMTP"),
+    (1080, "SOCKS"),
+    (3128, "a forward proxy"),
     (3306, "MySQL"),
     (5432, "PostgreSQL"),
     (6379, "Redis"),
+    (8118, "a forward proxy"),
 ];
 
 pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
@@ -145,6 +148,7 @@ mod tests {
         let found = listing("80, 3306/tcp,22");
         assert_eq!(found.len(), 2);
         assert!(found[1].contains("port 3306 usually serves MySQL"), "{found:?}");
+        assert!(listing("3128")[0].contains("port 3128 usually serves a forward proxy"));
         for harmless in ["80,2222,33060", "", "ssh"] {
             assert_eq!(listing(harmless).len(), 0, "{harmless}");
         }

@@ -138,3 +138,15 @@ async fn a_caller_has_only_so_many_connections_to_tasks() {
     assert!(f.refused("sockets").await > 0);
     assert_others_are_served(&f).await;
 }
+
+#[tokio::test]
+async fn a_refused_tunnel_names_the_label_in_its_status_line_and_its_body() {
+    let (f, [task]) = Between::launched(impatient).await;
+    let response = raw(f.at, "CONNECT shop.test:443 HTTP/1.0\r\n\r\n").await;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    let status_line = head.lines().next().unwrap();
+    assert!(status_line.contains(" 405 "), "{response}");
+    assert!(status_line.contains("shoal.http.ports"), "{response}");
+    assert!(body.contains("shoal.http.ports"), "{response}");
+    assert_eq!(task.requests(), 0);
+}
