@@ -4,6 +4,7 @@
 //! | module | findings about |
 //! |---|---|
 //! | `nodes` | nodes that are down, paused or drained; managers |
+//! | `clones` | hosts that run as the same node |
 //! | `access` | tokens and API certificates that expire |
 //! | `versions` | nodes of different versions |
 //! | `reports` | disks, clocks, certificates, paths and ejected tasks, which only the nodes know |
@@ -36,6 +37,7 @@
 mod access;
 mod binds;
 mod checks;
+mod clones;
 mod explanation;
 mod far_calls;
 mod firewall;
@@ -71,6 +73,7 @@ mod versions;
 mod volumes;
 mod xdp;
 
+pub use clones::Clones;
 pub use explanation::explain_service;
 pub use host::{DockerPresence, HostFacts, ManagerProbe, WslNetwork, check_host};
 pub use leader_clock::LeaderClock;

@@ -75,7 +75,7 @@ pub use dependencies::{
     DependencyError, check_existence, check_references, dependency_object, new_dependency, relabel,
 };
 pub use diagnosis::{
-    DockerPresence, FailingRequests, HealthReports, HostFacts, LeaderClock, ManagerContact,
+    Clones, DockerPresence, FailingRequests, HealthReports, HostFacts, LeaderClock, ManagerContact,
     ManagerProbe, NODE_LEFT, OwnCopies, OwnMembership, OwnNode, OwnStandby, RejectedRequests,
     Returns, WslNetwork, check_host, cluster_status, cluster_status_at, explain_service,
     node_status, quorum_lost, versions_in_use, without_leader,

@@ -37,6 +37,7 @@ impl Manager {
         let all = [
             term.http.findings(&term.requests, now),
             term.scaler.findings(),
+            self.store().read(|state| term.session_context.registrations.findings(state)),
             Vec::from_iter(self.store().read(|state| self.wrong_clock(state, term, now))),
             self.store().read(shoal_decisions::protection::findings),
             self.store().read(shoal_decisions::copies::findings),

@@ -255,9 +255,11 @@ entries! {
         }
         AddressConflict {
             meaning: "A cluster subnet overlaps a host's route or DNS resolver, so containers \
-                cannot reach the machines at those addresses.",
+                cannot reach the machines at those addresses. For a node, several hosts use its \
+                identity and overlay addresses, because a disk was cloned.",
             fix: "Recreate the network with another `--subnet`. For a new cluster, choose another \
-                `--default-addr-pool`.",
+                `--default-addr-pool`. On a cloned host, stop Shoal and its containers, delete the \
+                data root, and join again.",
             guide: "network/overlay-and-dns.md#subnets",
         }
         AddressUnavailable {

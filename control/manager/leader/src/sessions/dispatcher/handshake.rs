@@ -47,6 +47,7 @@ impl SessionTask {
         if description.level.is_too_old() {
             return Err(self.refuse(&description).await);
         }
+        self.context.registrations.handle_hello(&self.node, self.remote_ip);
         self.context.registrations.check(&self.node)?;
         let permit = tokio::select! {
             () = self.context.stop.cancelled() => return Err(stopping()),
