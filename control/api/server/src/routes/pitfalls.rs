@@ -1,6 +1,11 @@
 //! Warnings about specifications that are valid, but that a well-known protocol does not work with.
-use shoal_model::{HTTP_PORTS_LABEL, docker::ServiceSpec, replicas_of, requested_ports};
+use shoal_model::{
+    HTTP_PORTS_LABEL,
+    docker::{HostConfig, ServiceSpec},
+    host_mode_ports, replicas_of, requested_ports,
+};
 use shoal_routes::RequestOptions;
+use std::collections::BTreeSet;
 
 const UDP: u8 = 17;
 /// RFC 1350.
@@ -20,10 +25,64 @@ const NOT_HTTP: [(u16, &str); 12] = [
     (6379, "Redis"),
     (8118, "a forward proxy"),
 ];
+/// UDP ports at which clients look for a server by broadcast or multicast (IANA's registry).
+const LAN_DISCOVERY: [(u16, &str); 6] = [
+    (67, "DHCP"),
+    (137, "NetBIOS"),
+    (547, "DHCPv6"),
+    (1900, "SSDP"),
+    (3702, "WS-Discovery"),
+    (5353, "mDNS"),
+];
 
 pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let single = [tftp(spec), redis_cluster(spec), rabbitmq_cluster(spec)];
-    single.into_iter().flatten().chain(not_http(spec)).collect()
+    single.into_iter().flatten().chain(not_http(spec)).chain(lan_discovery(spec)).collect()
+}
+
+/// The warnings for a standalone container.
+pub(super) fn of_container(host: &HostConfig) -> Vec<String> {
+    if host.network_mode.as_deref() == Some("host") {
+        return Vec::new();
+    }
+    let mut ports = BTreeSet::new();
+    for (target, bindings) in host.port_bindings.iter().flatten() {
+        let Some(target) = target.strip_suffix("/udp") else { continue };
+        let mut bindings = bindings.iter().flatten();
+        if bindings.any(|binding| binding.host_port.as_deref() == Some(target)) {
+            // Creating the container fails if this is no number.
+            ports.extend(target.parse::<u16>().ok());
+        }
+    }
+    missed_broadcasts(&ports)
+}
+
+fn lan_discovery(spec: &ServiceSpec) -> Vec<String> {
+    let in_mesh = requested_ports(spec)
+        .into_iter()
+        .filter(|port| port.protocol == UDP && port.published == port.target)
+        .map(|port| port.target);
+    let on_host = host_mode_ports(spec)
+        .into_iter()
+        .filter(|port| port.protocol == UDP && port.published == port.target)
+        .map(|port| port.target);
+    missed_broadcasts(&in_mesh.chain(on_host).collect())
+}
+
+/// `ports` are the UDP ports that are published under their own number. With another number, or in
+/// the middle of a range, a port is not meant for its usual protocol.
+fn missed_broadcasts(ports: &BTreeSet<u16>) -> Vec<String> {
+    let is_in_range = |port: u16| ports.contains(&(port - 1)) && ports.contains(&(port + 1));
+    let listed =
+        LAN_DISCOVERY.iter().filter(|(port, _)| ports.contains(port) && !is_in_range(*port));
+    let warnings = listed.map(|(port, protocol)| {
+        format!(
+            "port {port}/udp: {protocol} clients look for a server by broadcast or multicast, which \
+             a published port does not receive. To serve them on your LAN, use the host network or \
+             a macvlan network instead of published ports"
+        )
+    });
+    warnings.collect()
 }
 
 fn tftp(spec: &ServiceSpec) -> Option<String> {
@@ -105,6 +164,37 @@ mod tests {
             });
             assert_eq!(of(json!({"EndpointSpec": {"Ports": [port]}})).len(), count, "{port}");
         }
+    }
+
+    #[test]
+    fn only_a_discovery_port_under_its_own_number_gets_a_warning() {
+        for (protocol, published, target, count) in [
+            ("udp", 67, 67, 1),
+            ("udp", 1900, 1900, 1),
+            ("tcp", 67, 67, 0),
+            ("udp", 5353, 53, 0),
+            ("udp", 53, 5353, 0),
+        ] {
+            for mode in ["ingress", "host"] {
+                let port = json!({
+                    "Protocol": protocol, "PublishedPort": published, "TargetPort": target, "PublishMode": mode,
+                });
+                assert_eq!(of(json!({"EndpointSpec": {"Ports": [port]}})).len(), count, "{port}");
+            }
+            let bindings =
+                json!({format!("{target}/{protocol}"): [{"HostPort": published.to_string()}]});
+            for (mode, count) in [("bridge", count), ("host", 0)] {
+                let host = json!({"NetworkMode": mode, "PortBindings": bindings});
+                let found = of_container(&serde_json::from_value(host).unwrap());
+                assert_eq!(found.len(), count, "{mode} {bindings}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_discovery_port_in_the_middle_of_a_range_gets_no_warning() {
+        assert_eq!(missed_broadcasts(&(1024..6000).collect()).len(), 0);
+        assert_eq!(missed_broadcasts(&(67..=68).collect()).len(), 1);
     }
 
     #[test]
