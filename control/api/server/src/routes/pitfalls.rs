@@ -1,6 +1,6 @@
 //! Warnings about specifications that are valid, but that a well-known protocol does not work with.
 use shoal_model::{
-    HTTP_PORTS_LABEL,
+    HTTP_PORTS_LABEL, NodeNetwork, attachments,
     docker::{HostConfig, ServiceSpec},
     host_mode_ports, replicas_of, requested_ports,
 };
@@ -38,6 +38,18 @@ const LAN_DISCOVERY: [(u16, &str); 6] = [
 pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let single = [tftp(spec), redis_cluster(spec), rabbitmq_cluster(spec)];
     single.into_iter().flatten().chain(not_http(spec)).chain(lan_discovery(spec)).collect()
+}
+
+/// The warning for a service that joins the host network. Most such services call no other service,
+/// so later updates do not repeat it.
+pub(super) fn first_on_host(present: Option<&ServiceSpec>, new: &ServiceSpec) -> Option<String> {
+    let is_on_host =
+        |spec: &ServiceSpec| NodeNetwork::exclusive(attachments(spec)) == Some(NodeNetwork::Host);
+    (is_on_host(new) && !present.is_some_and(is_on_host)).then(|| {
+        "tasks on the host network cannot resolve service names or use VIPs. If they call another \
+         service, publish that service's port, and connect to it at 127.0.0.1"
+            .to_owned()
+    })
 }
 
 /// The warnings for a standalone container.
@@ -195,6 +207,24 @@ mod tests {
     fn a_discovery_port_in_the_middle_of_a_range_gets_no_warning() {
         assert_eq!(missed_broadcasts(&(1024..6000).collect()).len(), 0);
         assert_eq!(missed_broadcasts(&(67..=68).collect()).len(), 1);
+    }
+
+    #[test]
+    fn a_service_gets_a_warning_only_when_it_joins_the_host_network() {
+        let on = |network: &str| -> ServiceSpec {
+            serde_json::from_value(json!({"TaskTemplate": {"Networks": [{"Target": network}]}}))
+                .unwrap()
+        };
+        for (present, new, is_warned) in [
+            (None, "host", true),
+            (Some("backend"), "host", true),
+            (Some("host"), "host", false),
+            (Some("host"), "backend", false),
+            (None, "none", false),
+        ] {
+            let found = first_on_host(present.map(on).as_ref(), &on(new));
+            assert_eq!(found.is_some(), is_warned, "{present:?} to {new}");
+        }
     }
 
     #[test]

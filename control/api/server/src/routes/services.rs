@@ -99,6 +99,7 @@ async fn create(
     check_exit(&ctx, None, &spec)?;
     warnings.extend(scaling_warnings(None, &spec));
     warnings.extend(reserved_name(&spec));
+    warnings.extend(pitfalls::first_on_host(None, &spec));
     warnings.extend(ctx.read(|state| hidden_domains(state, None, &spec))?);
     warnings.extend(ctx.read(|state| protection::carry(state, None, &mut spec, Omission::Keeps))??);
     warnings.extend(ctx.read(|state| dangers::warnings(state, &spec))?);
@@ -388,6 +389,7 @@ async fn update(
         warnings.extend(ctx.read(|state| hidden_domains(state, Some(&present), &spec))?);
         warnings.extend(unverified(&present, &spec));
         warnings.extend(first_list(&present, &spec));
+        warnings.extend(pitfalls::first_on_host(Some(&present), &spec));
         check_exit(&ctx, Some(&present), &spec)?;
         warnings.extend(first_exit(&present, &spec));
         warnings.extend(changed_addresses(&present, &spec));
