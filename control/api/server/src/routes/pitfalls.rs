@@ -1,8 +1,9 @@
 //! Warnings about specifications that are valid, but that a well-known protocol does not work with.
+use shoal_labels::AFFINITY;
 use shoal_model::{
-    HTTP_PORTS_LABEL, NodeNetwork, attachments,
+    HTTP_PORTS_LABEL, NodeNetwork, ServiceOptions, attachments,
     docker::{HostConfig, ServiceSpec},
-    host_mode_ports, replicas_of, requested_ports,
+    host_mode_ports, is_proxied, publishes_ports, replicas_of, requested_ports,
 };
 use shoal_routes::RequestOptions;
 use std::collections::BTreeSet;
@@ -49,6 +50,23 @@ pub(super) fn first_on_host(present: Option<&ServiceSpec>, new: &ServiceSpec) ->
         "tasks on the host network cannot resolve service names or use VIPs. If they call another \
          service, publish that service's port, and connect to it at 127.0.0.1"
             .to_owned()
+    })
+}
+
+/// The warning for affinity that rests on a hash, which gives each new task its share of the clients.
+/// It also comes when the affinity begins, since an autoscaler or a new node adds tasks unasked.
+pub(super) fn moving_clients(present: Option<&ServiceSpec>, new: &ServiceSpec) -> Option<String> {
+    let is_hashed = |spec: &ServiceSpec| {
+        ServiceOptions::of(spec).affinity.is_some() && (publishes_ports(spec) || is_proxied(spec))
+    };
+    let is_known = present
+        .is_some_and(|present| is_hashed(present) && replicas_of(new) <= replicas_of(present));
+    (is_hashed(new) && !is_known).then(|| {
+        format!(
+            "label {AFFINITY}: at published ports, routes and mesh ports, each new task takes over \
+             some clients of the other tasks. If a session must survive that, store it outside the \
+             task, or use a route with a sticky cookie"
+        )
     })
 }
 
@@ -225,6 +243,32 @@ mod tests {
             let found = first_on_host(present.map(on).as_ref(), &on(new));
             assert_eq!(found.is_some(), is_warned, "{present:?} to {new}");
         }
+    }
+
+    #[test]
+    fn affinity_by_a_hash_gets_a_warning_when_it_begins_and_when_tasks_are_added() {
+        let service = |affinity: &str, replicas: u64| -> ServiceSpec {
+            serde_json::from_value(json!({
+                "Labels": {AFFINITY: affinity},
+                "Mode": {"Replicated": {"Replicas": replicas}},
+                "EndpointSpec": {"Ports": [{"PublishedPort": 7000, "TargetPort": 7000}]},
+            }))
+            .unwrap()
+        };
+        let three = service("client-ip", 3);
+        assert!(moving_clients(None, &three).is_some());
+        assert!(moving_clients(Some(&service("none", 3)), &three).is_some());
+        assert!(moving_clients(Some(&three), &service("client-ip", 4)).is_some());
+        assert_eq!(moving_clients(Some(&three), &three), None);
+        assert_eq!(moving_clients(Some(&three), &service("client-ip", 2)), None);
+        assert_eq!(moving_clients(Some(&three), &service("none", 4)), None);
+
+        // A VIP remembers its clients.
+        let mut internal = ServiceSpec { endpoint_spec: None, ..three };
+        assert_eq!(moving_clients(None, &internal), None);
+        let labels = internal.labels.get_or_insert_default();
+        labels.insert(HTTP_PORTS_LABEL.to_owned(), "80".to_owned());
+        assert!(moving_clients(None, &internal).is_some());
     }
 
     #[test]

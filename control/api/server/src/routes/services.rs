@@ -100,6 +100,7 @@ async fn create(
     warnings.extend(scaling_warnings(None, &spec));
     warnings.extend(reserved_name(&spec));
     warnings.extend(pitfalls::first_on_host(None, &spec));
+    warnings.extend(pitfalls::moving_clients(None, &spec));
     warnings.extend(ctx.read(|state| hidden_domains(state, None, &spec))?);
     warnings.extend(ctx.read(|state| protection::carry(state, None, &mut spec, Omission::Keeps))??);
     warnings.extend(ctx.read(|state| dangers::warnings(state, &spec))?);
@@ -390,6 +391,7 @@ async fn update(
         warnings.extend(unverified(&present, &spec));
         warnings.extend(first_list(&present, &spec));
         warnings.extend(pitfalls::first_on_host(Some(&present), &spec));
+        warnings.extend(pitfalls::moving_clients(Some(&present), &spec));
         check_exit(&ctx, Some(&present), &spec)?;
         warnings.extend(first_exit(&present, &spec));
         warnings.extend(changed_addresses(&present, &spec));
