@@ -54,7 +54,7 @@ labels! {
             "which task gets a connection: the less loaded of two random ones, each in turn on each node, a random one, \
              or one by a hash of the client's address and ports (`maglev` is the same)";
         AFFINITY "shoal.lb.affinity" [Service] PLAIN Free Words(&["client-ip", "none"]), "`none`",
-            "session affinity: a client always reaches the same task";
+            "session affinity: a client stays with one task, but a new task may take it over";
         // Kubernetes has the same default and maximum.
         AFFINITY_TIMEOUT "shoal.lb.affinity-timeout" [Service] PLAIN Free Seconds { least: 1, most: DAY }, "`3h`",
             "how long affinity lasts after the client's last new connection; needs `client-ip`";
