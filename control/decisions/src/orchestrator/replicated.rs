@@ -8,6 +8,7 @@ use super::{
     updater,
 };
 use crate::{
+    SpreadDescriptor,
     serving::Serving,
     volumes::{anonymous, claimed_node},
 };
@@ -49,10 +50,22 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas:
     }
 }
 
-/// Slots to remove: first those that serve least, then those on the nodes with most tasks, then the
-/// highest numbers. If one slot stays, it is that on the node with the current copy of its volume.
+/// A slot that scaling down may remove.
+struct Candidate<'a> {
+    slot_id: SlotId<'a>,
+    serving: Serving,
+    node_id: Option<&'a str>,
+    /// Its node's value for each spread preference.
+    branch: Vec<&'a str>,
+    /// Its position among the slots of its node or branch. The highest is removed first.
+    rank: usize,
+}
+
+/// Slots to remove: first those that serve least, then those in the fullest branches of the spread
+/// preferences, then those on the nodes with most tasks, then the highest numbers. If one slot stays,
+/// it is that on the node with the current copy of its volume.
 fn surplus<'a>(
-    state: &State,
+    state: &'a State,
     service: &Service,
     slots: &Slots<'a>,
     replicas: usize,
@@ -61,33 +74,51 @@ fn surplus<'a>(
         return Vec::new();
     }
     let wanted = |slot: &[&'a Task]| slots::live(slot).find(|task| !state.awaits_handover(task));
-    let mut order: Vec<(Reverse<Serving>, SlotId<'_>, Option<&str>)> = slots
-        .iter()
-        .map(|(slot_id, tasks)| {
+    let placement = service.spec.task_template.as_ref().and_then(|task| task.placement.as_ref());
+    let preferences = SpreadDescriptor::all(placement);
+    let mut ranked = Vec::from_iter(slots.iter().map(|(slot_id, tasks)| {
+        let node_id = wanted(tasks).and_then(|task| task.node_id.as_deref());
+        let node = node_id.and_then(|id| state.nodes.get(id));
+        let values = preferences.iter().map(|label| node.map_or("", |node| label.value(node)));
+        Candidate {
+            slot_id: *slot_id,
             // During an update, an older task of the slot may be the one that serves.
-            let serving = slots::serving(state, tasks);
-            (Reverse(serving), *slot_id, wanted(tasks).and_then(|t| t.node_id.as_deref()))
-        })
-        .collect();
-    order.sort();
-    let mut on_node: BTreeMap<Option<&str>, usize> = BTreeMap::new();
-    let mut ranked: Vec<(Reverse<Serving>, usize, SlotId<'_>)> = order
-        .into_iter()
-        .map(|(serving, slot_id, node)| {
-            let rank = on_node.entry(node).or_default();
-            *rank += 1;
-            (serving, *rank, slot_id)
-        })
-        .collect();
-    ranked.sort();
+            serving: slots::serving(state, tasks),
+            node_id,
+            branch: values.collect(),
+            rank: 0,
+        }
+    }));
+    ranked.sort_by_key(|candidate| Reverse(candidate.serving));
+    interleave(&mut ranked, |candidate| candidate.node_id);
+    ranked.sort_by_key(|candidate| (Reverse(candidate.serving), candidate.rank, candidate.slot_id));
+    // The first preference matters most, so it is applied last.
+    for depth in (1..=preferences.len()).rev() {
+        interleave(&mut ranked, |candidate| candidate.branch[..depth].to_vec());
+    }
     if replicas == 1 {
         let is_with_data = |task: &Task| {
             claimed_node(state, service, task).is_some_and(|n| Some(n) == task.node_id.as_deref())
         };
-        ranked
-            .sort_by_cached_key(|(.., slot_id)| !wanted(&slots[slot_id]).is_some_and(is_with_data));
+        ranked.sort_by_cached_key(|candidate| {
+            !wanted(&slots[&candidate.slot_id]).is_some_and(is_with_data)
+        });
     }
-    ranked.into_iter().skip(replicas).map(|(_, _, slot_id)| slot_id).collect()
+    ranked.into_iter().skip(replicas).map(|candidate| candidate.slot_id).collect()
+}
+
+/// Lets the groups take turns among slots that serve alike. Each group keeps its own order.
+fn interleave<'a, Group: Ord>(
+    candidates: &mut [Candidate<'a>],
+    group_of: impl Fn(&Candidate<'a>) -> Group,
+) {
+    let mut sizes: BTreeMap<Group, usize> = BTreeMap::new();
+    for candidate in candidates.iter_mut() {
+        let size = sizes.entry(group_of(candidate)).or_default();
+        *size += 1;
+        candidate.rank = *size;
+    }
+    candidates.sort_by_key(|candidate| (Reverse(candidate.serving), candidate.rank));
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@ use crate::{next_due, orchestrate, testing::World};
 use shoal_model::{
     Availability, Change, NodeState, ObjectKind, Task, TaskState,
     docker::{
-        SwarmSpecOrchestration, TaskSpecRestartPolicy,
-        TaskSpecRestartPolicyConditionEnum as Condition,
+        SwarmSpecOrchestration, TaskSpecPlacementPreferences, TaskSpecPlacementSpread,
+        TaskSpecRestartPolicy, TaskSpecRestartPolicyConditionEnum as Condition,
     },
 };
 use std::time::Duration;
@@ -163,6 +163,56 @@ fn a_scaled_down_service_loses_what_does_not_run_then_the_fullest_node_then_the_
     world.scale("web", 2);
     world.run();
     assert_eq!(slots(&world.running("web")), [1, 2]);
+}
+
+/// Four nodes: `n1` and `n2` in one rack and `n3` in another of the east, and `n4` in the west.
+fn spread_over(labels: &[&str], replicas: i64) -> World {
+    let mut world = three_nodes();
+    world.node("n4");
+    for [id, zone, rack] in
+        [["n1", "east", "a"], ["n2", "east", "a"], ["n3", "east", "b"], ["n4", "west", "a"]]
+    {
+        world.set_node(id, |node| {
+            node.labels.insert("zone".to_owned(), zone.to_owned());
+            node.labels.insert("rack".to_owned(), rack.to_owned());
+        });
+    }
+    let preferences = labels.iter().map(|label| TaskSpecPlacementPreferences {
+        spread: Some(TaskSpecPlacementSpread {
+            spread_descriptor: Some(format!("node.labels.{label}")),
+        }),
+    });
+    world.service("web", replicas, &[], |spec| {
+        let placement = spec.task_template.as_mut().unwrap().placement.get_or_insert_default();
+        placement.preferences = Some(preferences.collect());
+    });
+    world.run();
+    world
+}
+
+fn tasks_on(world: &World, nodes: &[&str]) -> usize {
+    let running = world.running("web");
+    running.iter().filter(|task| nodes.contains(&task.node_id.as_deref().unwrap())).count()
+}
+
+#[test]
+fn scaling_down_keeps_the_zones_of_a_spread_preference_even() {
+    let mut world = spread_over(&["zone"], 12);
+    for replicas in (1..12).rev() {
+        world.scale("web", replicas);
+        world.run();
+        let east = tasks_on(&world, &["n1", "n2", "n3"]);
+        let west = tasks_on(&world, &["n4"]);
+        assert!(east.abs_diff(west) <= 1, "{east} and {west} of {replicas}");
+    }
+}
+
+#[test]
+fn scaling_down_follows_each_level_of_the_spread_preferences() {
+    let mut world = spread_over(&["zone", "rack"], 24);
+    world.scale("web", 8);
+    world.run();
+    assert_eq!(["n1", "n2", "n3", "n4"].map(|node| tasks_on(&world, &[node])), [1, 1, 2, 4]);
 }
 
 #[test]
