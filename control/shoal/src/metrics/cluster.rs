@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 pub(super) const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Result<()> {
+    leadership(&Families(registry), Leader::known_to(manager))?;
     let (tasks, nodes, objects) = manager.store().read(|state| {
         let mut tasks: BTreeMap<TaskState, i64> = BTreeMap::new();
         for task in state.tasks.values() {
@@ -45,6 +46,38 @@ pub(super) fn of_manager(registry: &Registry, manager: &Manager) -> anyhow::Resu
     addresses(&Families(registry), &shoal_floating_addresses::statuses(manager))?;
     replicas(&Families(registry), &manager.store().read(replica_counts))?;
     sizes(&Families(registry), tasks, nodes, &objects)
+}
+
+/// Who leads, as far as one manager knows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Leader {
+    Itself,
+    Another,
+    Nobody,
+}
+
+impl Leader {
+    fn known_to(manager: &Manager) -> Leader {
+        if manager.store().is_leader() {
+            Leader::Itself
+        } else if manager.leader().is_some_and(|leader| leader != manager.node_id()) {
+            Leader::Another
+        } else {
+            Leader::Nobody
+        }
+    }
+}
+
+/// Every manager reports both gauges, so that an alert never depends on a missing series.
+pub(super) fn leadership(families: &Families<'_>, leader: Leader) -> anyhow::Result<()> {
+    let is_leader =
+        families.gauge("shoal_manager_leader", "Whether this manager is the leader.", &[])?;
+    is_leader.with_label_values::<&str>(&[]).set((leader == Leader::Itself).into());
+    let help = "Whether this manager knows a leader. Without one, its other metrics of the \
+                cluster are outdated.";
+    let has_leader = families.gauge("shoal_manager_has_leader", help, &[])?;
+    has_leader.with_label_values::<&str>(&[]).set((leader != Leader::Nobody).into());
+    Ok(())
 }
 
 /// The validity of the HTTP proxy's certificates, by first name. For equal names the later end wins.
@@ -197,4 +230,33 @@ pub(super) fn sizes(
         by_kind.with_label_values(&[*kind]).set(i64::try_from(*count)?);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prometheus::TextEncoder;
+
+    fn samples(leader: Leader) -> Vec<String> {
+        let registry = Registry::new();
+        leadership(&Families(&registry), leader).unwrap();
+        let text = TextEncoder::new().encode_to_string(&registry.gather()).unwrap();
+        text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn every_manager_reports_whether_it_leads_and_whether_anyone_does() {
+        assert_eq!(
+            samples(Leader::Itself),
+            ["shoal_manager_has_leader 1", "shoal_manager_leader 1"]
+        );
+        assert_eq!(
+            samples(Leader::Another),
+            ["shoal_manager_has_leader 1", "shoal_manager_leader 0"]
+        );
+        assert_eq!(
+            samples(Leader::Nobody),
+            ["shoal_manager_has_leader 0", "shoal_manager_leader 0"]
+        );
+    }
 }

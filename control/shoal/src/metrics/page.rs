@@ -3,7 +3,7 @@ use super::{
     Families, Register,
     balancer::{connection_table, load_balancer, service_status},
     build::of_build,
-    cluster::{addresses, backups, certificates, replicas, sizes, standbys},
+    cluster::{Leader, addresses, backups, certificates, leadership, replicas, sizes, standbys},
     findings::of_status,
     lookups::of_lookups,
     node::{of_exits, of_net, of_plain, tasks},
@@ -59,7 +59,7 @@ const COLUMNS: &str = "| metric | type | meaning | what to do |\n|---|---|---|--
 const OLD_NAME: &str = "The same as ";
 
 /// What to do about a metric.
-const ADVICE: [(&str, &str); 28] = [
+const ADVICE: [(&str, &str); 29] = [
     (
         "shoal_node_repairs_total",
         "Keeps rising: another program undoes the [repairs](../operate/repairs.md). `shoal status` \
@@ -137,6 +137,10 @@ const ADVICE: [(&str, &str); 28] = [
         "shoal_lb_table_entries",
         "Near its maximum: [what happens there](limits.md). `--lb-flows` \
          enlarges `FLOWS`.",
+    ),
+    (
+        "shoal_manager_has_leader",
+        "0 on all managers: the cluster has no quorum. `shoal status` on a manager says what to do.",
     ),
     (
         "shoal_manager_nodes",
@@ -343,6 +347,7 @@ fn register_all(families: &Families<'_>) -> anyhow::Result<()> {
     of_net(families, &Default::default())?;
     of_lookups(families, &Default::default())?;
     sizes(families, BTreeMap::new(), BTreeMap::new(), &[])?;
+    leadership(families, Leader::Nobody)?;
     certificates(families, Vec::new())?;
     super::access::tokens(families, &[])?;
     super::access::certificate(families, None)?;
