@@ -95,7 +95,8 @@ pub use orchestrator::{
 pub use own_ports::OwnPort;
 pub use policy_gaps::{PolicyGap, check_policy_gaps, unfiltered_network};
 pub use ports::{
-    PortError, changed_addresses, check_ports, ports_kept, ports_left_out, ports_unreachable,
+    PortError, changed_addresses, check_ports, hidden_host_servers, ports_kept, ports_left_out,
+    ports_unreachable,
 };
 pub use protection::{utc, wants_protection};
 pub use registrations::RegistrationWindow;

@@ -1,8 +1,10 @@
 //! Published ports. A port is the same on every node and belongs to one service.
 mod addresses;
+mod host_servers;
 
 pub use addresses::changed_addresses;
 use addresses::check_port_addresses;
+pub use host_servers::hidden_host_servers;
 
 use crate::{
     own_ports::{OwnPort, OwnPorts, UDP},

@@ -61,6 +61,34 @@ fn the_ports_that_any_node_uses_itself_are_refused_in_both_modes() {
 }
 
 #[test]
+fn a_new_port_of_the_mesh_warns_if_it_hides_a_server_of_the_host() {
+    let world = cluster();
+    let listeners = ["0.0.0.0:22", "127.0.0.1:5432", "0.0.0.0:2377"].map(|at| at.parse().unwrap());
+    for (ports, udp, mode, label, expected) in [
+        (22..=22, false, Mode::INGRESS, None, Some("on 22/tcp, and")),
+        (1..=6_000, false, Mode::INGRESS, None, Some("on 22/tcp, 5432/tcp, and")),
+        (22..=22, false, Mode::INGRESS, Some("22=0.0.0.0"), Some("on 22/tcp, and")),
+        (5_432..=5_432, false, Mode::INGRESS, Some("5432=127.0.0.1"), Some("on 5432/tcp, and")),
+        (22..=22, false, Mode::INGRESS, Some("22=192.0.2.50"), None),
+        (22..=22, true, Mode::INGRESS, None, None),
+        (22..=22, false, Mode::HOST, None, None),
+        (23..=23, false, Mode::INGRESS, None, None),
+    ] {
+        let labels = label.map(|value| {
+            [(shoal_model::PUBLISH_ADDRESSES_LABEL.to_owned(), value.to_owned())].into()
+        });
+        let mut spec = docker::ServiceSpec { labels, ..Default::default() };
+        publish(&mut spec, ports.clone(), udp, mode);
+        let warn = |present| hidden_host_servers(&world.state, "n1", &listeners, present, &spec);
+        match expected {
+            Some(text) => assert!(warn(None).unwrap().contains(text), "{:?}", warn(None)),
+            None => assert_eq!(warn(None), None, "{ports:?} {label:?}"),
+        }
+        assert_eq!(warn(Some(&spec)), None, "an update does not repeat the warning");
+    }
+}
+
+#[test]
 fn a_range_is_taken_without_the_clusters_port_and_with_a_warning() {
     let mut world = cluster();
     for mode in [Mode::INGRESS, Mode::HOST] {

@@ -80,6 +80,9 @@ pub trait DataPlane: Send + Sync + 'static {
     /// Ids of the attached single containers.
     fn attached(&self) -> Vec<String>;
 
+    /// Where programs of the host accept TCP connections. Blocks while it reads the kernel's lists.
+    fn host_listeners(&self) -> Vec<std::net::SocketAddr>;
+
     /// Replaces this node's configuration networks, which node-local networks of the cluster name.
     ///
     /// # Errors

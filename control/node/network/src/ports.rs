@@ -17,6 +17,7 @@ pub(crate) use addresses::{answers_at, on_node, task_bindings};
 pub(crate) use families::ipv4_only_here;
 pub(crate) use own::OwnPorts;
 pub(crate) use relay::stand_in;
+pub(crate) use servers::tcp_listeners;
 
 use crate::PortBinding;
 use anyhow::{Error, Result, bail};

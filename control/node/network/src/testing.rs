@@ -152,6 +152,10 @@ impl DataPlane for MemoryNetworks {
         self.0.lock().endpoints.keys().cloned().collect()
     }
 
+    fn host_listeners(&self) -> Vec<std::net::SocketAddr> {
+        Vec::new()
+    }
+
     fn endpoint(&self, container: &str) -> Option<Endpoint> {
         self.0.lock().endpoints.get(container).cloned()
     }

@@ -158,6 +158,11 @@ impl Standalone {
         self.shared.plane.attached().into_iter().filter_map(with_ports).collect()
     }
 
+    /// Where programs of the host accept TCP connections. Blocks while it reads the kernel's lists.
+    pub fn host_listeners(&self) -> Vec<std::net::SocketAddr> {
+        self.shared.plane.host_listeners()
+    }
+
     /// Events of this node's networks from now on. A receiver that lags loses the oldest.
     pub fn network_events(&self) -> broadcast::Receiver<Arc<NetworkEvent>> {
         self.shared.networks.events()

@@ -22,9 +22,10 @@ use axum::{
     http::HeaderMap,
 };
 use serde_json::json;
+use shoal_common::spawn_blocking;
 use shoal_decisions::{
-    changed_addresses, dangers, hidden_domains, ports_kept, ports_left_out, ports_unreachable,
-    protection::Omission, slow_start_warning, too_old,
+    changed_addresses, dangers, hidden_domains, hidden_host_servers, ports_kept, ports_left_out,
+    ports_unreachable, protection::Omission, slow_start_warning, too_old,
 };
 use shoal_images::Reference;
 use shoal_labels::{ALLOW_TO, CANARY_HEADER, CANARY_OF, EGRESS_VIA, WATCH};
@@ -101,11 +102,37 @@ async fn create(
     warnings.extend(reserved_name(&spec));
     warnings.extend(pitfalls::first_on_host(None, &spec));
     warnings.extend(pitfalls::moving_clients(None, &spec));
+    warnings.extend(about_host_servers(&ctx, None, &spec).await?);
     warnings.extend(ctx.read(|state| hidden_domains(state, None, &spec))?);
     warnings.extend(ctx.read(|state| protection::carry(state, None, &mut spec, Omission::Keeps))??);
     warnings.extend(ctx.read(|state| dangers::warnings(state, &spec))?);
     let id = limits.call(&ctx, ControlCall::CreateService { spec: Box::new(spec), auth }).await?;
     Ok(created(json!({ "ID": id, "Warnings": unless_empty(warnings) })))
+}
+
+/// The warning for new ports of the routing mesh that a program of this host listens on.
+async fn about_host_servers(
+    ctx: &ApiContext,
+    present: Option<&docker::ServiceSpec>,
+    spec: &docker::ServiceSpec,
+) -> Result<Option<String>, ApiError> {
+    if !uses_routing_mesh(spec) {
+        return Ok(None);
+    }
+    let containers = ctx.containers.clone();
+    let mut listeners = match spawn_blocking(move || containers.host_listeners()).await {
+        Ok(listeners) => listeners,
+        Err(error) => {
+            tracing::warn!(%error, "cannot compare published ports with the host's servers");
+            return Ok(None);
+        }
+    };
+    // A single container keeps its port, and its relay for IPv6 is a listener too.
+    let of_containers = ctx.containers.published_ports().into_iter().flat_map(|(_, ports)| ports);
+    let kept = BTreeSet::from_iter(of_containers.map(|(_, port)| port));
+    listeners.retain(|listener| !kept.contains(&listener.port()));
+    let node = &ctx.daemon.hostname;
+    Ok(ctx.read(|state| hidden_host_servers(state, node, &listeners, present, spec))?)
 }
 
 /// The warning for a service that asks for a device or privilege that no node grants.
@@ -395,6 +422,7 @@ async fn update(
         check_exit(&ctx, Some(&present), &spec)?;
         warnings.extend(first_exit(&present, &spec));
         warnings.extend(changed_addresses(&present, &spec));
+        warnings.extend(about_host_servers(&ctx, Some(&present), &spec).await?);
         warnings.extend(ctx.read(|state| {
             let warning = slow_start_warning(state, &id, &spec)?;
             (preview_aligned(state, &present, spec.clone(), runs_image).replaces == Replaces::All)

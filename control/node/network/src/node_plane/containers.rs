@@ -172,6 +172,10 @@ impl DataPlane for NodePlane {
         managers.context("this node is not part of a swarm")?.report_containers(all).await
     }
 
+    fn host_listeners(&self) -> Vec<std::net::SocketAddr> {
+        crate::ports::tcp_listeners()
+    }
+
     fn attached(&self) -> Vec<String> {
         if let Some(plane) = self.present.read().as_ref() {
             return plane.attached_containers();

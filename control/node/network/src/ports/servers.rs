@@ -1,7 +1,12 @@
 //! The ports at which programs of the host wait for clients, from the kernel's lists of sockets.
 use super::{TCP, UDP};
 use shoal_model::PortKey;
-use std::{collections::BTreeSet, fs, net::IpAddr, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    fs,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+};
 
 /// States in the lists: `TCP_LISTEN`, and `TCP_CLOSE` for a socket of UDP that is not connected.
 const LISTS: [(&str, u8, &str); 4] =
@@ -52,6 +57,15 @@ pub(super) fn of_host(senders: &[u32]) -> PortSet {
     servers
 }
 
+/// Where programs of the host accept TCP connections. `0.0.0.0` also stands for `::`.
+pub(crate) fn tcp_listeners() -> Vec<SocketAddr> {
+    let listeners = of_host(&[]).0.into_iter().filter(|((protocol, _), _)| *protocol == TCP);
+    let everywhere = IpAddr::from(Ipv4Addr::UNSPECIFIED);
+    listeners
+        .map(|((_, port), address)| SocketAddr::new(address.unwrap_or(everywhere), port))
+        .collect()
+}
+
 /// Address and port of a line with this state (proc_net(5)).
 fn server(line: &str, state: &str) -> Option<(Option<IpAddr>, u16)> {
     let mut words = line.split_whitespace().skip(1);
@@ -95,5 +109,6 @@ mod tests {
             assert_eq!(servers.has((TCP, at.port()), address), expected, "{address:?}");
         }
         assert!(!servers.has((TCP, own.port()), Some(own.ip())));
+        assert!(tcp_listeners().contains(&at));
     }
 }
