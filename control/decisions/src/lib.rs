@@ -20,6 +20,7 @@ mod constraints;
 pub mod copies;
 mod dependencies;
 mod diagnosis;
+mod drain_outage;
 mod drains;
 pub mod exits;
 mod filters;
@@ -80,6 +81,7 @@ pub use diagnosis::{
     Returns, WslNetwork, check_host, cluster_status, cluster_status_at, explain_service,
     node_status, quorum_lost, versions_in_use, without_leader,
 };
+pub use drain_outage::drain_outage_warning;
 pub use drains::Drains;
 pub use fixed_addresses::{FixedAddressError, check_fixed_addresses};
 pub use frontends::{Frontend, frontends, hidden_domains, requested_name};

@@ -181,7 +181,11 @@ async fn update(
             &borrowed_labels(state.nodes.get(&id).map(|node| &node.labels)),
         )
     })?;
-    let warnings = labels::checked(Place::Node, &borrowed_labels(spec.labels.as_ref()), &before)?;
+    let mut warnings =
+        labels::checked(Place::Node, &borrowed_labels(spec.labels.as_ref()), &before)?;
+    if spec.availability == Some(docker::NodeSpecAvailabilityEnum::DRAIN) {
+        warnings.extend(ctx.read(|state| shoal_decisions::drain_outage_warning(state, &id))?);
+    }
     ctx.swarm.call(ControlCall::UpdateNode { id, version, spec }).await?;
     Ok(labels::warned(done(), &warnings))
 }
