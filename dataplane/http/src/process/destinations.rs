@@ -5,11 +5,12 @@ use crate::{
     upstream::{Host, Target},
 };
 use http::HeaderName;
+use shoal_labels::HTTP_PORTS;
 use shoal_routes::{Access, Destination, Mesh, MeshService, RequestOptions, Scheme, ServiceTasks};
 use std::{
     collections::HashMap,
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -59,8 +60,12 @@ pub(crate) enum NoRequest {
 }
 
 /// What the log and a caller are told when a port in the mesh is used as a forward proxy.
-pub(crate) const NO_FORWARD_PROXY: &str = "the service mesh does not carry CONNECT or other \
-    requests for a forward proxy. Remove this port from the service's label shoal.http.ports";
+pub(crate) static NO_FORWARD_PROXY: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "the service mesh does not carry CONNECT or other requests for a forward proxy. Remove \
+         this port from the service's label {HTTP_PORTS}"
+    )
+});
 
 impl DestinationPlan {
     /// A number may be given to another VIP or port while connections to the earlier one are open.
@@ -90,7 +95,7 @@ impl DestinationPlan {
             port,
             ?caller,
             "{sign}. The service mesh carries only cleartext HTTP and gRPC. If this port serves TLS \
-             or another protocol, remove it from the service's label shoal.http.ports"
+             or another protocol, remove it from the service's label {HTTP_PORTS}"
         );
     }
 
@@ -100,9 +105,9 @@ impl DestinationPlan {
         let service = &self.branches[0].service.name;
         let port = self.at.port;
         if self.is_known_proxy.swap(true, Relaxed) {
-            tracing::debug!(?service, port, ?caller, "{NO_FORWARD_PROXY}");
+            tracing::debug!(?service, port, ?caller, "{}", *NO_FORWARD_PROXY);
         } else {
-            tracing::warn!(?service, port, ?caller, "{NO_FORWARD_PROXY}");
+            tracing::warn!(?service, port, ?caller, "{}", *NO_FORWARD_PROXY);
         }
     }
 }

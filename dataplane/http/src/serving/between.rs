@@ -122,7 +122,7 @@ pub(super) async fn respond(
 /// Most clients discard the body of a refused `CONNECT`, and many quote its status line instead.
 fn tunnel_refusal(status: StatusCode) -> Response<Body> {
     let mut response = plain(status);
-    *response.body_mut() = Body::Whole(format!("shoal: {NO_FORWARD_PROXY}\n").into());
+    *response.body_mut() = Body::Whole(format!("shoal: {}\n", *NO_FORWARD_PROXY).into());
     response.extensions_mut().insert(ReasonPhrase::from_static(NO_FORWARD_PROXY.as_bytes()));
     response
 }
