@@ -132,6 +132,11 @@ impl Output {
         self.0.lock().warnings.add_about(&subject.to_string(), &text.to_string());
     }
 
+    /// Keeps the daemon's warning about a service for the end.
+    pub(crate) fn warn_of_service(&self, service: &str, text: &str) {
+        self.0.lock().warnings.add_of_service(service, text);
+    }
+
     /// Drops the warnings so far.
     pub(crate) fn forget_warnings(&self) {
         self.0.lock().warnings = Warnings::default();

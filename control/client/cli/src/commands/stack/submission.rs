@@ -76,7 +76,7 @@ impl Submission<'_> {
             self.post(client, "/services/create".to_owned()).await?
         };
         for warning in list(&response, "/Warnings").iter().filter_map(Value::as_str) {
-            output.warn(warning.trim_start_matches("WARNING: "));
+            output.warn_of_service(name, warning.trim_start_matches("WARNING: "));
         }
         Ok(())
     }

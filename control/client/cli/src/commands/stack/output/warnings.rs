@@ -19,10 +19,17 @@ struct Group {
 impl Warnings {
     /// The first word is the subject if it is a service's full name, a key or a path.
     pub(super) fn add(&mut self, text: &str) {
-        let word = text.split(' ').next().unwrap_or(text).trim_end_matches(':');
-        let is_name = word.contains(['_', '.', '/']) && !word.contains([',', '`', '\'']);
-        let (subject, rest) = text.split_at(if is_name { word.len() } else { 0 });
+        let (subject, rest) = text.split_at(subject_of(text).len());
         self.insert(subject, rest.to_owned());
+    }
+
+    /// Adds what the daemon has said about a service. That often does not name the service.
+    pub(super) fn add_of_service(&mut self, service: &str, text: &str) {
+        if subject_of(text).is_empty() && !text.contains(service) {
+            self.add_about(service, text);
+        } else {
+            self.add(text);
+        }
     }
 
     pub(super) fn add_about(&mut self, subject: &str, text: &str) {
@@ -51,9 +58,29 @@ impl Warnings {
     }
 }
 
+/// The first word if it is a name, or else an empty string.
+fn subject_of(text: &str) -> &str {
+    let word = text.split(' ').next().unwrap_or(text).trim_end_matches(':');
+    let is_name = word.contains(['_', '.', '/']) && !word.contains([',', '`', '\'']);
+    if is_name { word } else { "" }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_services_warning_names_it_once() {
+        let mut warnings = Warnings::default();
+        warnings.add_of_service("s_a", "port 69 is special");
+        warnings.add_of_service("s_b", "port 69 is special");
+        warnings.add_of_service("s_a", "service s_a is slow");
+        warnings.add_of_service("s_a", "a.app hides a host");
+        assert_eq!(
+            warnings.lines(),
+            ["s_a, s_b: port 69 is special", "service s_a is slow", "a.app hides a host"]
+        );
+    }
 
     #[test]
     fn warnings_with_the_same_text_share_a_line() {
