@@ -41,6 +41,9 @@ pub struct NodeHealth {
     /// Ports of services at which single containers answer on this node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept_ports: Vec<KeptPort>,
+    /// TCP ports of the routing mesh at which a program of the host listens, too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hidden_servers: Vec<u16>,
     /// Paths to other nodes with a problem.
     pub paths: Vec<FaultyPath>,
     /// Set while the node is overloaded. It then lists no paths, because their measurements say

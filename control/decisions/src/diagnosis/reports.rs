@@ -21,6 +21,7 @@ pub(super) fn findings(state: &State, health: &HealthReports, now: Timestamp) ->
     for (node, health) in &ready {
         found.extend(of_node(node.hostname(), health, now));
         found.extend(super::ports::kept(state, node.hostname(), &health.kept_ports));
+        found.extend(super::ports::hiding(state, node.hostname(), &health.hidden_servers));
         for writer in health.second_writers.iter().take(NodeHealth::MAX_ENTRIES) {
             found.extend(super::second_writers::container(state, node.hostname(), writer));
         }

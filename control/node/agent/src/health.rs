@@ -6,6 +6,7 @@
 mod ejections;
 mod forecast;
 mod frozen;
+mod hidden_servers;
 mod ports;
 mod repairs;
 mod suspects;
@@ -16,6 +17,7 @@ use crate::container::task_of;
 use ejections::Ejections;
 use forecast::Forecast;
 use frozen::frozen_tasks;
+use hidden_servers::HiddenServers;
 use parking_lot::Mutex;
 use ports::FailingPorts;
 use rustix::fs::statvfs;
@@ -91,6 +93,7 @@ pub(crate) struct HealthMonitor {
     has_new_session: AtomicBool,
     ejections: Mutex<Ejections>,
     ports: Mutex<FailingPorts>,
+    hidden_servers: Mutex<HiddenServers>,
     forecasts: Mutex<BTreeMap<PathBuf, Forecast>>,
 }
 
@@ -105,6 +108,7 @@ impl HealthMonitor {
             has_new_session: AtomicBool::new(false),
             ejections: Mutex::default(),
             ports: Mutex::default(),
+            hidden_servers: Mutex::default(),
             forecasts: Mutex::default(),
         }
     }
@@ -299,6 +303,11 @@ impl HealthMonitor {
             second_writers: shoal_engines::second_writers(&self.sources.runtime, task_of, now),
             firewall: plane.firewall_health(),
             kept_ports: plane.kept_ports(),
+            hidden_servers: self.hidden_servers.lock().update(
+                plane.tcp_ports_of_mesh(),
+                Plane::tcp_ports_of_host,
+                Instant::now().into_std(),
+            ),
             paths: Vec::new(),
             overload: None,
             plain: plane.plain_health(),

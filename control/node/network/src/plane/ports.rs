@@ -1,7 +1,7 @@
 //! Reserves the ports of a new container, and says who has one that is taken.
 use super::Plane;
 use crate::PortBinding;
-use crate::ports::{InUse, OwnPorts, check_addresses};
+use crate::ports::{InUse, OwnPorts, TCP, check_addresses, tcp_listeners};
 use anyhow::Result;
 use shoal_model::{KeptPort, NodeHealth, PortKey, TableService};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,6 +71,26 @@ impl Plane {
     /// The container that has published a port on this node, as `container web`.
     pub(crate) fn container_with_port(&self, key: PortKey) -> Option<String> {
         self.core.read().container_with_port(key, false)
+    }
+
+    /// The TCP ports at which services get the clients of all of this host's addresses.
+    pub fn tcp_ports_of_mesh(&self) -> BTreeSet<u16> {
+        let desired = self.core.read();
+        let services = desired.table.services.iter().filter(|service| !service.options.is_removed);
+        let ports = services.flat_map(|service| &service.ports);
+        let mut keys = BTreeSet::from_iter(ports.map(|port| (port.protocol, port.published)));
+        // The node and its containers keep their ports, and have findings of their own.
+        let of_containers = desired.local.values().flat_map(|endpoint| &endpoint.ports);
+        let of_containers = of_containers.map(|port| (port.protocol, port.published));
+        for key in of_containers.chain(desired.node.own_ports.iter().copied()) {
+            keys.remove(&key);
+        }
+        keys.into_iter().filter(|(protocol, _)| *protocol == TCP).map(|(_, port)| port).collect()
+    }
+
+    /// The ports at which programs of the host accept TCP connections. Blocks.
+    pub fn tcp_ports_of_host() -> BTreeSet<u16> {
+        tcp_listeners().iter().map(|listener| listener.port()).collect()
     }
 
     /// One port for each pair of a service and a single container that have the same.
