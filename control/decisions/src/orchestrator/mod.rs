@@ -30,6 +30,7 @@ mod scheduled;
 mod shared_network;
 mod slots;
 mod stacks;
+mod stop_wait;
 mod updater;
 mod work_queue;
 

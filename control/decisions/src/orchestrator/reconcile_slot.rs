@@ -4,14 +4,14 @@
 //! no live task                         ──▶ restart policy ──▶ successor, or given up
 //! ended by itself, or node lost        ──▶ stopped ──▶ restart policy
 //! older specification                  ──▶ left to the updater, which starts it if it is not replaced
-//! waits (`Ready`), its delay over and its predecessor stopped, or after 60 s ──▶ `Running`
+//! waits (`Ready`), its delay over and its predecessor stopped, or too late ──▶ `Running`
 //! ```
 use super::{
     handover, paused,
     plan::{NewTask, Plan, SlotId},
     primary,
     probation::is_unproven,
-    restart, slots,
+    restart, slots, stop_wait,
     updater::Settings,
 };
 use crate::port_swaps;
@@ -20,9 +20,6 @@ use shoal_model::{
     bugs::{self, Bug},
 };
 use std::time::Duration;
-
-/// A successor waits at most this long until its predecessor has stopped (swarmkit's value).
-const MAX_STOP_WAIT: Duration = Duration::from_secs(60);
 
 /// A move is cancelled if its task has no node after this time.
 const MAX_MOVE_WAIT: Duration = Duration::from_secs(60);
@@ -323,7 +320,8 @@ impl Plan<'_> {
                 && self.node_of(t).is_some_and(|n| n.status.state != NodeState::Down)
                 && !bugs::active(Bug::StartBeforeStop)
         };
-        let stopping = slot.iter().any(|other| is_stopping(other));
+        let stopping = slot.iter().filter(|other| is_stopping(other));
+        let wait = stopping.map(|other| stop_wait::longest(self.state, other)).max();
         let predecessor = self.state.predecessor(task).filter(|old| is_stopping(old));
         if predecessor.is_some_and(|old| handover::shares_room(task, old)) {
             return false;
@@ -331,7 +329,7 @@ impl Plan<'_> {
         // The time of a long pull does not count.
         let stop_requested = predecessor.and_then(|old| old.times.stop_requested);
         let waits_since = stop_requested.unwrap_or_default().max(task.meta.created);
-        self.is_due(task.not_before) && (!stopping || self.is_due(waits_since.after(MAX_STOP_WAIT)))
+        self.is_due(task.not_before) && wait.is_none_or(|wait| self.is_due(waits_since.after(wait)))
     }
 
     /// Cancels a failed move. Its task stays in the history, so that the move is not repeated at

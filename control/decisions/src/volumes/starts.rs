@@ -1,7 +1,7 @@
 //! Whether a node may start a task on its volumes now.
 //!
-//! The managers cannot see to that. They wait a minute at most for a predecessor, and not for tasks
-//! that they have given up or removed. And their state may have been turned back.
+//! The managers cannot see to that. They wait only a limited time for a predecessor, and not for
+//! tasks that they have given up or removed. And their state may have been turned back.
 use super::mounts::mounts_volumes;
 use shoal_model::{
     AssignedTask,
