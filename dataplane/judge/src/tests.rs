@@ -4,13 +4,10 @@ mod probers;
 pub(crate) mod world;
 
 use crate::{Channel, Judge, Lineup, Outcomes, ROUND, Share, Source, Symptom, TroubleKind};
-use shoal_common::effort::short_or_long;
 use std::collections::BTreeMap;
 use world::{Fate, Random, Scene, Tally, World};
 
 const SEEDS: u64 = 12;
-/// In short runs, for rules that every seed has to meet by itself.
-const FEW_SEEDS: u64 = 3;
 /// The mean work of a request, seconds.
 const WORK: f64 = 0.1;
 
@@ -133,7 +130,7 @@ fn harmless_traffic_gets_no_task_avoided_and_causes_no_finding() {
         ("all lose some", |random| rarely(random, Fate::Retransmit(WORK))),
     ];
     for (name, behaviour) in cases {
-        for seed in 0..short_or_long(FEW_SEEDS, SEEDS) {
+        for seed in 0..SEEDS {
             let load = [0.8, 0.3, 0.02][seed as usize % 3];
             let source = if name == "one way" { Source::Datagrams } else { Source::Connections };
             let scene = Scene { patience: 30.0, source, ..scene(seed, 2, load) };
@@ -153,7 +150,7 @@ fn trouble_that_all_tasks_share_gets_none_avoided() {
         ("loss", |random| half(random, Fate::Retransmit(WORK))),
     ];
     for (name, behaviour) in cases {
-        for seed in 0..short_or_long(FEW_SEEDS, SEEDS) {
+        for seed in 0..SEEDS {
             let mut world = warm(Scene { patience: 30.0, ..scene(seed, 2, 0.5) }, seed);
             for behaviour in [behaviour, healthy] {
                 // One task may be the first to show it, and loses its share until the others follow.
@@ -179,7 +176,7 @@ fn a_distant_task_is_not_avoided_for_the_round_trip_of_its_datagrams() {
 
 #[test]
 fn a_few_long_polls_of_which_clients_end_half_are_no_overload() {
-    for seed in 0..short_or_long(FEW_SEEDS, SEEDS) {
+    for seed in 0..SEEDS {
         let scene = Scene { replicas: 3, rate: 4.0, patience: 9.0, ..scene(seed, 3, 0.0) };
         let tally = World::new(scene, seed)
             .run(300.0, |_, random| Fate::Wait(-15.0 * (1.0 - random.unit()).ln()));
@@ -199,7 +196,7 @@ fn one_request_a_minute_is_never_evidence() {
 #[test]
 fn one_client_that_picks_a_task_and_hangs_up_cannot_get_it_avoided() {
     for fate in [Fate::HangUp(0.001), Fate::HangUp(1.0), Fate::Ignore, Fate::Reset] {
-        for seed in 0..short_or_long(FEW_SEEDS, SEEDS) {
+        for seed in 0..SEEDS {
             let mut world = warm(scene(seed, 2, [0.6, 0.1][seed as usize % 2]), seed);
             world.pest = Some((50.0, fate));
             let tally = with_first(&mut world, 20.0, healthy);
