@@ -4,7 +4,7 @@
 //! no live task                         ──▶ restart policy ──▶ successor, or given up
 //! ended by itself, or node lost        ──▶ stopped ──▶ restart policy
 //! older specification                  ──▶ left to the updater, which starts it if it is not replaced
-//! waits (`Ready`), its delay over and its predecessor stopped, or too late ──▶ `Running`
+//! waits (`Ready`), its delay over and its predecessor stopped, or timed out ──▶ `Running`
 //! ```
 use super::{
     handover, paused,

@@ -1,4 +1,5 @@
 //! How long a successor waits for its predecessor to stop.
+use super::updater::Settings;
 use crate::spec::nanos;
 use shoal_labels::{HTTP_DRAIN, parse_time, read};
 use shoal_model::{State, Task};
@@ -10,8 +11,12 @@ const BASE: Duration = Duration::from_secs(60);
 /// The longest wait for a stopping task. It includes the time that the user has given the task for its
 /// requests and its shutdown, since two tasks of a slot must not run together merely because of that.
 pub(super) fn longest(state: &State, task: &Task) -> Duration {
-    let grace = task.spec.container_spec.as_ref().and_then(|spec| spec.stop_grace_period);
     let service = state.services.get(&task.service_id);
+    // Such a service allows two tasks in a slot. A longer wait would only extend its outage in a drain.
+    if service.is_some_and(|service| Settings::of(service).start_first) {
+        return BASE;
+    }
+    let grace = task.spec.container_spec.as_ref().and_then(|spec| spec.stop_grace_period);
     let labels = service.and_then(|service| service.spec.labels.as_ref());
     // A node uses the default, too, in place of a value that it cannot read.
     let drain = labels.and_then(|labels| read(labels, HTTP_DRAIN, parse_time).ok().flatten());
@@ -21,19 +26,24 @@ pub(super) fn longest(state: &State, task: &Task) -> Duration {
 #[cfg(test)]
 mod tests {
     use crate::testing::World;
+    use serde_json::{from_value, json};
     use shoal_model::{Availability, TaskState};
 
     #[test]
-    fn a_successor_waits_for_the_drain_the_grace_period_and_a_minute() {
-        for (grace, drain, seconds) in
-            [(None, None, 60), (Some(120), None, 180), (Some(120), Some("5m"), 480)]
-        {
+    fn only_with_stop_first_a_successor_waits_for_the_drain_and_the_grace_period() {
+        for (order, grace, drain, seconds) in [
+            ("stop-first", None, None, 60),
+            ("stop-first", Some(120), None, 180),
+            ("stop-first", Some(120), Some("5m"), 480),
+            ("start-first", Some(120), Some("5m"), 60),
+        ] {
             let mut world = World::new();
             world.node("n1");
             world.service("jobs", 1, &[], |spec| {
                 let task = spec.task_template.as_mut().unwrap();
                 task.container_spec.as_mut().unwrap().stop_grace_period =
                     grace.map(|seconds: i64| seconds * 1_000_000_000);
+                spec.update_config = from_value(json!({ "Order": order })).unwrap();
                 spec.labels =
                     drain.map(|time| [("shoal.http.drain".to_owned(), time.to_owned())].into());
             });
@@ -46,8 +56,8 @@ mod tests {
                 world.settle();
                 world.tasks("jobs").iter().any(|task| task.desired == TaskState::Running)
             };
-            assert!(!is_started_after((seconds - 1) * 1_000), "{grace:?}, {drain:?}");
-            assert!(is_started_after(2_000), "{grace:?}, {drain:?}");
+            assert!(!is_started_after((seconds - 1) * 1_000), "{order}, {grace:?}, {drain:?}");
+            assert!(is_started_after(2_000), "{order}, {grace:?}, {drain:?}");
         }
     }
 }
