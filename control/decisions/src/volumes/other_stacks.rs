@@ -2,7 +2,7 @@
 use super::{
     Constraints, mounts,
     programs::Program,
-    usage::{self, StackMount, Usage},
+    usage::{self, StackMount, StackUse, Usage},
 };
 use crate::diagnosis::finding;
 use shoal_model::{
@@ -35,7 +35,7 @@ impl<'a> OtherStacks<'a> {
         let mounts = StackMount::all(wanted).into_iter().filter(is_guarded);
         let written = mounts.filter(|mount| mount.mount.read_only != Some(true));
         let dangers = written.filter_map(|mount| {
-            let program = Program::of(mount.stack, &wanted.spec, mount.mount);
+            let program = Program::of(&wanted.spec, mount.mount);
             let danger = self.danger(&mount, &program)?;
             tracing::debug!(?danger, "another stack uses a service's data");
             Some(danger)
@@ -48,8 +48,15 @@ impl<'a> OtherStacks<'a> {
         let live = self.mounts.get(data).map_or(&[][..], Vec::as_slice);
         // A job of `compose run` has its own command, such as a migration, but its service's data.
         let is_run = wanted.service.run_of().is_some();
-        let is_same = |other: &Program| other == program || is_run && other.has_image_of(program);
-        let runs_it = |mount: &StackMount<'_>| mount.writer().as_ref().is_some_and(is_same);
+        let is_same = |other: &Program, stack: &str| {
+            let stacks = [wanted.stack, stack];
+            other.is_same(program, stacks) || is_run && other.has_image_of(program, stacks)
+        };
+        let runs_it = |mount: &StackMount<'_>| {
+            mount.writer().is_some_and(|other| is_same(&other, mount.stack))
+        };
+        let ran_it =
+            |stack: &str, used: &StackUse| used.programs.iter().any(|other| is_same(other, stack));
         // Sharing that exists continues, also through a change of the image.
         let exists = live.iter().any(|mount| {
             mount.stack == wanted.stack
@@ -61,7 +68,7 @@ impl<'a> OtherStacks<'a> {
         }
         let recorded = self.usages.get(data).map(|usage| &usage.stacks);
         let own = recorded.and_then(|stacks| stacks.get(wanted.stack));
-        let has_run_it = own.is_some_and(|own| own.programs.iter().any(is_same));
+        let has_run_it = own.is_some_and(|own| ran_it(wanted.stack, own));
         let is_known = |stack: &str| {
             let theirs = recorded.and_then(|stacks| stacks.get(stack));
             own.is_some_and(|own| own.has_consent || has_run_it && own.beside.contains(stack))
@@ -93,7 +100,7 @@ impl<'a> OtherStacks<'a> {
             return Some(found(DangerKind::SameProgram { stack, is_removed: false }, what));
         }
         let mut removed = recorded.into_iter().flatten().filter(|(stack, used)| {
-            *stack != wanted.stack && !used.is_external && used.programs.iter().any(is_same)
+            *stack != wanted.stack && !used.is_external && ran_it(stack, used)
         });
         let is_new = !has_run_it && own.is_none_or(|own| !own.has_consent);
         if let Some((stack, _)) = removed.next().filter(|_| is_new && self.can_reach(wanted)) {
@@ -146,14 +153,16 @@ pub(crate) fn findings(state: &State) -> Vec<Finding> {
             is_guarded(mount) && used.is_none_or(|used| !used.has_consent)
         });
         mounts.sort_by_key(|mount| mount.service.meta.created);
-        let mut earlier: BTreeMap<Program, Vec<&StackMount<'_>>> = BTreeMap::new();
+        let mut earlier: Vec<(&StackMount<'_>, Program)> = Vec::new();
         for mount in &mounts {
             let Some(program) = mount.writer() else { continue };
-            let alike = earlier.entry(program).or_default();
-            let first =
-                alike.iter().find(|other| other.stack != mount.stack && meet(state, mount, other));
-            findings.extend(first.map(|first| second_writer(mount, first)));
-            alike.push(mount);
+            let first = earlier.iter().find(|(other, theirs)| {
+                other.stack != mount.stack
+                    && program.is_same(theirs, [mount.stack, other.stack])
+                    && meet(state, mount, other)
+            });
+            findings.extend(first.map(|(first, _)| second_writer(mount, first)));
+            earlier.push((mount, program));
         }
     }
     findings

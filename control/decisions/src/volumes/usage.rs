@@ -76,7 +76,7 @@ impl<'a> StackMount<'a> {
     /// `None` if the service cannot change the data. A job of `compose run` only visits it.
     pub(super) fn writer(&self) -> Option<Program> {
         let writes = self.mount.read_only != Some(true) && self.service.run_of().is_none();
-        writes.then(|| Program::of(self.stack, &self.service.spec, self.mount))
+        writes.then(|| Program::of(&self.service.spec, self.mount))
     }
 }
 
@@ -118,7 +118,7 @@ pub(super) fn all(state: &State) -> Result<BTreeMap<DataId, Usage>, RecordError>
                 continue;
             }
             let image = used.programs.get(&mount.service).filter(|_| mount.is_writable);
-            let program = image.map(|image| Program::of_image(stack, image, &mount.target));
+            let program = image.map(|image| Program::of_image(image, &mount.target));
             let former = StackUse {
                 services: [mount.service.clone()].into(),
                 programs: program.into_iter().collect(),

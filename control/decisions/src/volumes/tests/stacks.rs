@@ -93,6 +93,20 @@ fn only_the_same_program_on_a_volume_that_is_not_external_is_a_danger() {
 }
 
 #[test]
+fn a_stack_whose_name_begins_its_image_s_name_has_the_same_program_as_its_copy() {
+    let gitlab = |spec: &mut docker::ServiceSpec| {
+        container(spec).image = Some("gitlab/gitlab-ce:18".into());
+    };
+    let mut world = with_records();
+    up(&mut world, "gitlab");
+    world.revise("gitlab_db", crate::Revision::None, gitlab);
+    let twin = |is_removed| [DangerKind::SameProgram { stack: "gitlab".into(), is_removed }];
+    assert_eq!(of_staging(&world, gitlab), twin(false));
+    down(&mut world, "gitlab_db");
+    assert_eq!(of_staging(&world, gitlab), twin(true));
+}
+
+#[test]
 fn sharing_that_exists_continues_and_is_reported_until_it_is_allowed() {
     let mut world = with_records();
     up(&mut world, "blog");
