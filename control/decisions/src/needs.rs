@@ -141,7 +141,7 @@ fn has_open_update(service: &Service) -> bool {
 }
 
 /// It names no task, because no later task mounts a volume that is named after one.
-fn template_context(service: &Service, node: Option<&Node>) -> Context {
+pub(crate) fn template_context(service: &Service, node: Option<&Node>) -> Context {
     let mut context = Context {
         service_id: service.id.clone(),
         service_name: service.name().to_owned(),

@@ -10,6 +10,7 @@
 //! | module | content |
 //! |---|---|
 //! | `mounts` | which volumes a task mounts and owns |
+//! | `templates` | which data a mount with a template stands for |
 //! | `host_paths` | which bind mounts count as volumes |
 //! | `anonymous` | anonymous volumes that pass to the next task |
 //! | `claims` | makes and drops claims, for the orchestrator |
@@ -47,6 +48,7 @@ mod programs;
 pub(crate) mod sharing;
 pub mod starts;
 pub(crate) mod succession;
+pub(crate) mod templates;
 #[cfg(test)]
 mod tests;
 pub mod usage;

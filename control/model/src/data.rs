@@ -106,6 +106,11 @@ impl DataId {
         }
     }
 
+    /// Whether its name has a template that is not expanded.
+    pub fn is_template(&self) -> bool {
+        self.as_str().contains("{{")
+    }
+
     /// The path, if it is a host path.
     pub fn host_path(&self) -> Option<&str> {
         match self {

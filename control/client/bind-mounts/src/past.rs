@@ -193,6 +193,12 @@ pub(crate) fn data_of(service: &str, mount: &docker::Mount) -> Option<DataId> {
     (!data.as_str().contains("{{") && !data.host_path().is_some_and(is_system_path)).then_some(data)
 }
 
+/// Whether only a template leads to this data, in a way that [`data_of`] does not follow.
+pub(crate) fn is_unfollowed(service: &str, mounts: &[docker::Mount], data: &DataId) -> bool {
+    mounts.iter().filter_map(DataId::of_mount).any(|written| written.is_template())
+        && mounts.iter().all(|mount| data_of(service, mount).as_ref() != Some(data))
+}
+
 /// The image that a read-only mount of project files shows.
 pub(crate) fn sent_files(mount: &docker::Mount) -> Option<FilesImage> {
     if mount.typ != Some(MountType::IMAGE) {

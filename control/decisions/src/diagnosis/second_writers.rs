@@ -1,5 +1,6 @@
 //! Orphaned services and standalone containers that write the same data as a task.
 use super::finding;
+use crate::volumes::templates;
 use shoal_model::{
     Fault, Finding, Service, Severity, State, Task, TaskState,
     binds::is_system_path,
@@ -89,18 +90,19 @@ fn alike_writers(state: &State) -> BTreeMap<Likeness<'_>, Vec<Writer<'_>>> {
         let Some(container) = &template.container_spec else { continue };
         let mounts = container.mounts.iter().flatten();
         for mount in mounts.filter(|mount| mount.read_only != Some(true)) {
-            let Some(data) = DataId::of_mount(mount) else { continue };
-            // A template may give each service its own volume.
-            if data.host_path().is_some_and(is_system_path) || data.as_str().contains("{{") {
+            let Some(written) = DataId::of_mount(mount) else { continue };
+            if written.host_path().is_some_and(is_system_path) {
                 continue;
             }
             let tasks = state.tasks_of_service(&service.id);
             for task in tasks.filter(|task| task.status.state == TaskState::Running) {
                 let Some(node) = task.node_id.as_deref() else { continue };
+                let data = templates::of_task(service, &written, task.slot, state.nodes.get(node));
+                let Some(data) = data else { continue };
                 let likeness = Likeness {
                     stack,
                     node,
-                    data: data.clone(),
+                    data,
                     target: mount.target.as_deref(),
                     repository: repository(container.image.as_deref().unwrap_or_default()),
                     command: container.command.iter().chain(&container.args).flatten().collect(),

@@ -1,5 +1,6 @@
 //! A stack's command deletes only data that this stack has used, and that no other stack uses.
 use super::{
+    templates,
     usage::{self, StackMount, Usage},
     volume_copies,
 };
@@ -81,7 +82,10 @@ impl Judge<'_> {
             return self.request.owners.contains(owner.as_str());
         }
         match &self.request.volumes {
-            Some(names) => names.contains(volume.as_str()),
+            Some(names) => {
+                let template = self.own_use(volume).and_then(|used| used.template.as_deref());
+                names.contains(volume.as_str()) || template.is_some_and(|name| names.contains(name))
+            }
             None => self.own_use(volume).is_some_and(|used| !used.is_external),
         }
     }
@@ -100,8 +104,8 @@ impl Judge<'_> {
         copies: &[VolumeCopy],
     ) -> Result<Option<Kept>, RecordError> {
         let stack = self.request.stack.as_str();
-        let users =
-            Vec::from_iter(self.state.services.values().filter(|user| mounts(user, volume)));
+        let services = self.state.services.values();
+        let users = Vec::from_iter(services.filter(|user| mounts(self.state, user, volume)));
         let own = users.iter().find(|user| stack_in(user.spec.labels.as_ref()) == Some(stack));
         let mut stacks = self.usages.get(volume).into_iter().flat_map(|usage| usage.stacks.keys());
         let is_down = |copy: &&VolumeCopy| {
@@ -130,7 +134,7 @@ impl Judge<'_> {
 
     /// Another stack whose own volume it is too. The last of them to give it up deletes it.
     fn other_owner(&self, volume: &DataId, users: &[&Service]) -> Option<String> {
-        let mounts = users.iter().flat_map(|user| StackMount::all(user));
+        let mounts = users.iter().flat_map(|user| StackMount::all(self.state, user));
         let live = mounts.filter(|mount| mount.data == *volume && !mount.is_external());
         let recorded = self.usages.get(volume).into_iter().flat_map(|usage| &usage.stacks);
         let recorded =
@@ -151,9 +155,9 @@ impl Judge<'_> {
     }
 }
 
-fn mounts(service: &Service, volume: &DataId) -> bool {
+fn mounts(state: &State, service: &Service, volume: &DataId) -> bool {
     let mut mounts = service.spec.task_template.iter().flat_map(mounts_of);
     let owner = AnonymousOwner::of_data(volume);
-    mounts.any(|mount| DataId::of_mount(mount).as_ref() == Some(volume))
+    mounts.any(|mount| templates::of_service(state, service, mount).contains(volume))
         || owner.is_some() && AnonymousOwner::kept_by(service) == owner
 }

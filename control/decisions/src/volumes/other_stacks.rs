@@ -2,6 +2,7 @@
 use super::{
     Constraints, mounts,
     programs::Program,
+    templates,
     usage::{self, StackMount, StackUse, Usage},
 };
 use crate::diagnosis::finding;
@@ -10,7 +11,10 @@ use shoal_model::{
     binds::is_system_path,
     data::{Danger, DangerKind, DataId},
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ptr,
+};
 
 const REMEDY: &str = "give each stack's volume its own name in the file, or declare the volume as \
     external if both may write it";
@@ -32,15 +36,21 @@ impl<'a> OtherStacks<'a> {
         if mounts::is_stopped(wanted) {
             return Vec::new();
         }
-        let mounts = StackMount::all(wanted).into_iter().filter(is_guarded);
-        let written = mounts.filter(|mount| mount.mount.read_only != Some(true));
-        let dangers = written.filter_map(|mount| {
-            let program = Program::of(&wanted.spec, mount.mount);
-            let danger = self.danger(&mount, &program)?;
-            tracing::debug!(?danger, "another stack uses a service's data");
-            Some(danger)
-        });
-        dangers.collect()
+        let mut mounts = StackMount::all(self.state, wanted);
+        mounts.retain(|mount| is_guarded(mount) && mount.mount.read_only != Some(true));
+        let mut dangers = Vec::new();
+        for slots in mounts.chunk_by(|one, next| ptr::eq(one.mount, next.mount)) {
+            if slots[0].has_consent(self.state) {
+                continue;
+            }
+            let program = Program::of(&wanted.spec, slots[0].mount);
+            let found = slots.iter().filter_map(|mount| self.danger(mount, &program));
+            if let Some(danger) = found.min_by_key(|danger| danger.kind == DangerKind::Shared) {
+                tracing::debug!(?danger, "another stack uses a service's data");
+                dangers.push(danger);
+            }
+        }
+        dangers
     }
 
     fn danger(&self, wanted: &StackMount<'_>, program: &Program) -> Option<Danger> {
@@ -71,8 +81,9 @@ impl<'a> OtherStacks<'a> {
         let has_run_it = own.is_some_and(|own| ran_it(wanted.stack, own));
         let is_known = |stack: &str| {
             let theirs = recorded.and_then(|stacks| stacks.get(stack));
-            own.is_some_and(|own| own.has_consent || has_run_it && own.beside.contains(stack))
-                || has_run_it && theirs.is_some_and(|theirs| theirs.beside.contains(wanted.stack))
+            has_run_it
+                && (own.is_some_and(|own| own.beside.contains(stack))
+                    || theirs.is_some_and(|theirs| theirs.beside.contains(wanted.stack)))
         };
         let mut others = Vec::from_iter(live.iter().filter(|other| {
             other.stack != wanted.stack
@@ -102,8 +113,10 @@ impl<'a> OtherStacks<'a> {
         let mut removed = recorded.into_iter().flatten().filter(|(stack, used)| {
             *stack != wanted.stack && !used.is_external && ran_it(stack, used)
         });
-        let is_new = !has_run_it && own.is_none_or(|own| !own.has_consent);
-        if let Some((stack, _)) = removed.next().filter(|_| is_new && self.can_reach(wanted)) {
+        if let Some((stack, _)) = removed.next()
+            && !has_run_it
+            && self.can_reach(wanted)
+        {
             let what = format!(
                 "{name} would write {data}, which has the data of the stack {stack} for the same program"
             );
@@ -142,16 +155,14 @@ fn is_guarded(mount: &StackMount<'_>) -> bool {
 
 /// Reports each service that runs the same program on a volume as an older service of another stack.
 pub(crate) fn findings(state: &State) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    // By the service and its mount, so that the slots of a template get one finding.
+    let mut findings = BTreeMap::new();
     for (volume, mut mounts) in usage::mounts_by_data(state) {
         let has_several_stacks = mounts.iter().any(|mount| mount.stack != mounts[0].stack);
         if volume.host_path().is_some() || !has_several_stacks {
             continue;
         }
-        mounts.retain(|mount| {
-            let used = usage::of_stack(state, &volume, mount.stack);
-            is_guarded(mount) && used.is_none_or(|used| !used.has_consent)
-        });
+        mounts.retain(|mount| is_guarded(mount) && !mount.has_consent(state));
         mounts.sort_by_key(|mount| mount.service.meta.created);
         let mut earlier: Vec<(&StackMount<'_>, Program)> = Vec::new();
         for mount in &mounts {
@@ -161,11 +172,14 @@ pub(crate) fn findings(state: &State) -> Vec<Finding> {
                     && program.is_same(theirs, [mount.stack, other.stack])
                     && meet(state, mount, other)
             });
-            findings.extend(first.map(|(first, _)| second_writer(mount, first)));
+            if let Some((first, _)) = first {
+                let key = (mount.first.clone(), mount.service.meta.created, &mount.service.id);
+                findings.entry(key).or_insert_with(|| second_writer(mount, first));
+            }
             earlier.push((mount, program));
         }
     }
-    findings
+    findings.into_values().collect()
 }
 
 /// Whether running tasks of both write the same files.
@@ -173,7 +187,12 @@ fn meet(state: &State, one: &StackMount<'_>, other: &StackMount<'_>) -> bool {
     let [ours, theirs] = [one, other].map(|mount| {
         let tasks = state.tasks_of_service(&mount.service.id);
         let running = tasks.filter(|task| task.status.state == TaskState::Running);
-        BTreeSet::from_iter(running.filter_map(|task| task.node_id.as_ref()))
+        BTreeSet::from_iter(running.filter_map(|task| {
+            let node = state.nodes.get(task.node_id.as_deref()?)?;
+            let written = DataId::of_mount(mount.mount)?;
+            let data = templates::of_task(mount.service, &written, task.slot, Some(node))?;
+            (data == mount.data).then_some(&node.id)
+        }))
     });
     let both_run = !ours.is_empty() && !theirs.is_empty();
     both_run && (mounts::is_remote(one.mount) || !ours.is_disjoint(&theirs))

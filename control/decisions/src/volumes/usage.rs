@@ -2,7 +2,7 @@
 //!
 //! A service's specification says so while the service mounts the volume. Afterwards a record does,
 //! until the stack gives the volume up with `down -v`, or no copy is left.
-use super::{mounts, programs::Program};
+use super::{mounts, programs::Program, templates};
 use serde::{Deserialize, Serialize};
 use shoal_labels::VolumeCopies;
 use shoal_model::{
@@ -34,6 +34,8 @@ pub(super) struct Usage {
 pub(super) struct StackUse {
     /// Whether its last file declared the volume as external.
     pub(super) is_external: bool,
+    /// The name in its last file, if that has a template.
+    pub(super) template: Option<String>,
     /// Whether all its tasks shared one copy.
     pub(super) has_one_copy: bool,
     /// Whether the operator has allowed it to share the volume.
@@ -46,24 +48,33 @@ pub(super) struct StackUse {
     pub(super) beside: BTreeSet<String>,
 }
 
-/// One mount of a stack's service.
+/// One mount of a stack's service, once for each piece of data that its template stands for.
 pub(super) struct StackMount<'a> {
     pub(super) stack: &'a str,
     pub(super) service: &'a Service,
     pub(super) mount: &'a Mount,
     pub(super) data: DataId,
+    /// The mount's first data, which stands for all in a deployment's plan and in its consent.
+    pub(super) first: DataId,
 }
 
 impl<'a> StackMount<'a> {
-    /// Leaves out names with templates, which may differ for each service and task.
-    pub(super) fn all(service: &'a Service) -> Vec<StackMount<'a>> {
+    pub(super) fn all(state: &State, service: &'a Service) -> Vec<StackMount<'a>> {
         let Some(stack) = stack_in(service.spec.labels.as_ref()) else { return Vec::new() };
-        let mounts = service.spec.task_template.iter().flat_map(mounts_of);
-        let named = mounts.filter_map(|mount| {
-            let data = DataId::of_mount(mount).filter(|data| !data.as_str().contains("{{"))?;
-            Some(StackMount { stack, service, mount, data })
-        });
-        named.collect()
+        let mut all = Vec::new();
+        for mount in service.spec.task_template.iter().flat_map(mounts_of) {
+            let names = templates::of_service(state, service, mount);
+            for data in &names {
+                let first = names[0].clone();
+                all.push(StackMount { stack, service, mount, data: data.clone(), first });
+            }
+        }
+        all
+    }
+
+    /// Whether the operator has allowed the stack to share this mount's data.
+    pub(super) fn has_consent(&self, state: &State) -> bool {
+        of_stack(state, &self.first, self.stack).is_some_and(|used| used.has_consent)
     }
 
     /// Both clients put the stack's label on a volume unless the file declares it as external.
@@ -83,7 +94,7 @@ impl<'a> StackMount<'a> {
 /// The mounts of all stacks' services, by their data.
 pub(super) fn mounts_by_data(state: &State) -> BTreeMap<DataId, Vec<StackMount<'_>>> {
     let mut by_data: BTreeMap<DataId, Vec<StackMount<'_>>> = BTreeMap::new();
-    for mount in state.services.values().flat_map(StackMount::all) {
+    for mount in state.services.values().flat_map(|service| StackMount::all(state, service)) {
         by_data.entry(mount.data.clone()).or_default().push(mount);
     }
     by_data
@@ -143,10 +154,15 @@ pub(super) fn edit(
 
 /// Records the volumes that the service stops mounting: by an update, or all if it is removed.
 pub(crate) fn record(state: &State, service: &Service, updated: Option<&Service>) -> Vec<Change> {
-    let kept = Vec::from_iter(updated.into_iter().flat_map(StackMount::all));
+    let kept = updated.into_iter().flat_map(|updated| StackMount::all(state, updated));
+    let kept = BTreeSet::from_iter(kept.map(|mount| mount.data));
     let mut ended: BTreeMap<DataId, StackMount<'_>> = BTreeMap::new();
-    for mount in StackMount::all(service) {
-        let stays = kept.iter().any(|other| other.data == mount.data);
+    for mount in StackMount::all(state, service) {
+        // Most of the names that a template allows may never have been used.
+        if mount.data != mount.first && !exists(state, &mount.data) {
+            continue;
+        }
+        let stays = kept.contains(&mount.data);
         let is_new = ended.get(&mount.data).is_none_or(|other| other.writer().is_none());
         if matches!(mount.data, DataId::Volume(_)) && !stays && is_new {
             ended.insert(mount.data.clone(), mount);
@@ -173,6 +189,7 @@ impl Usage {
         self.released.remove(mount.stack);
         let used = self.stacks.entry(mount.stack.to_owned()).or_default();
         used.is_external = mount.is_external();
+        used.template = DataId::of_mount(mount.mount).filter(DataId::is_template).map(String::from);
         used.beside.extend(others.filter(|other| *other != mount.stack).map(str::to_owned));
         if mount.service.run_of().is_some() {
             return;

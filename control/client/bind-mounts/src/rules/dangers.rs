@@ -1,8 +1,8 @@
 //! Turns the managers' verdicts into objections. The rules are in `control/decisions/src/volumes`.
 //!
 //! Only the client knows what the user accepts, and whether a volume is empty.
-use super::{Guard, Use};
-use crate::{Remedy, Replicas, Rule, Weight, objection::quoted};
+use super::{Guard, Use, left::is_template};
+use crate::{Remedy, Replicas, Rule, Weight, objection::quoted, past::is_unfollowed};
 use shoal_labels::{VOLUME_COPIES, VolumeCopies};
 use shoal_model::data::{Danger, DangerKind, DataId};
 use std::collections::HashMap;
@@ -23,17 +23,20 @@ impl Guard<'_> {
             .iter()
             .filter(|danger| !facts.stack.skipped.contains(&danger.service))
         {
-            // For a host path, `writers` also knows the nodes.
             let Some(used) = by_data.get(&[danger.service.as_str(), danger.data.as_str()]) else {
+                // For a host path that the plan follows, `writers` also knows the nodes.
+                self.check_unfollowed(danger);
                 continue;
             };
             match &danger.kind {
                 DangerKind::LeftBehind | DangerKind::Split => self.check_copies(used, danger),
                 DangerKind::SameProgram { .. } if self.may_share(used) => {}
-                DangerKind::SameProgram { is_removed: true, .. } if self.is_empty(&danger.data) => {
-                }
+                // Only the first slot's volume is known to be empty.
+                DangerKind::SameProgram { is_removed: true, .. }
+                    if !is_template(used) && self.is_empty(&danger.data) => {}
                 DangerKind::SameProgram { stack, is_removed } => {
-                    self.object_to_stack(used, danger, stack, *is_removed);
+                    let volume = format!("volumes.{}", used.record.source);
+                    self.object_to_stack(&volume, danger, stack, *is_removed);
                 }
                 // The change has to be made, since the old constraints may forbid the volume's move.
                 DangerKind::Waits => {
@@ -44,6 +47,19 @@ impl Guard<'_> {
                     self.note(Weight::Warning, danger.to_string())
                 }
             }
+        }
+    }
+
+    /// The data of a later slot, or with a node's name, has no record.
+    fn check_unfollowed(&mut self, danger: &Danger) {
+        let DangerKind::SameProgram { stack, is_removed } = &danger.kind else { return };
+        let facts = self.facts;
+        let service = facts.stack.services.iter().find(|service| service.name == danger.service);
+        if service
+            .is_some_and(|service| is_unfollowed(&service.name, service.mounts(), &danger.data))
+            && !facts.allowed.share.covers(&danger.data)
+        {
+            self.object_to_stack("the volume", danger, stack, *is_removed);
         }
     }
 
@@ -97,10 +113,9 @@ impl Guard<'_> {
         self.object(Rule::LeftData, danger.what.clone(), remedies);
     }
 
-    fn object_to_stack(&mut self, used: &Use<'_>, danger: &Danger, stack: &str, is_removed: bool) {
-        let key = &used.record.source;
+    fn object_to_stack(&mut self, volume: &str, danger: &Danger, stack: &str, is_removed: bool) {
         let own = format!(
-            "# for this stack only, give volumes.{key} another `name`, as by a second file or a variable"
+            "# for this stack only, give {volume} another `name`, as by a second file or a variable"
         );
         let own = Remedy::step("To give this stack its own data", own);
         let flag = format!("--share-data {}", danger.data.quoted());

@@ -384,6 +384,6 @@ impl Guard<'_> {
     }
 }
 
-fn is_template(used: &Use<'_>) -> bool {
+pub(super) fn is_template(used: &Use<'_>) -> bool {
     used.mount.source.as_ref().is_some_and(|source| source.contains("{{"))
 }

@@ -2,7 +2,7 @@
 use super::{Neighbour, NodeId, Owner, PastMount, Survey, SurveyRequest};
 use crate::{
     Deployed, PathMap,
-    past::records_of,
+    past::{is_unfollowed, records_of},
     stack::{by_target, target_of},
 };
 use shoal_labels::{CRONJOB_SCHEDULE, SCHEDULE};
@@ -106,7 +106,9 @@ impl Survey {
                 DangerKind::Shared => sees(""),
                 _ => true,
             };
-            is_visible && known.has(&danger.data)
+            let mounts = request.services.get(&danger.service).map_or(&[][..], mounts_of);
+            is_visible
+                && (known.has(&danger.data) || is_unfollowed(&danger.service, mounts, &danger.data))
         });
         // An empty volume endangers nothing, and only its node can tell.
         request.wants_engines |= !dangers.is_empty();

@@ -13,10 +13,14 @@ mod team;
 mod user;
 mod world;
 
+use crate::{Request, Resolve, plan};
+use checkout::{Checkout, Machine};
+use serde_json::json;
 use shoal_bind_mounts::Rule;
 use std::{collections::BTreeMap, ops::Range};
 use team::Team;
 use user::{Harm, User};
+use world::World;
 
 const SEQUENCES: u64 = 100;
 
@@ -71,6 +75,42 @@ fn the_copy_of_an_abandoned_conversion_is_not_taken_for_current_data() {
     let mut user = User::new(1008, None);
     assert_eq!(user.work(), Ok(()), "{:#?}", user.diary);
     assert!(user.diary.iter().any(|line| line.contains("an outdated copy")), "{:#?}", user.diary);
+}
+
+#[test]
+fn a_staging_copy_needs_consent_if_a_template_gives_it_production_s_volume() {
+    for (production, staging, shared) in [
+        ("rows-{{.Task.Slot}}", "rows-{{.Task.Slot}}", Some("rows-1")),
+        ("rows-2", "rows-{{.Task.Slot}}", Some("rows-2")),
+        ("rows-{{.Node.Hostname}}", "rows-{{.Node.Hostname}}", Some("rows-n1")),
+        ("{{.Service.Name}}-{{.Task.Slot}}", "{{.Service.Name}}-{{.Task.Slot}}", None),
+    ] {
+        let mut world = World::new();
+        let blog = request_with_volume("blog", production);
+        blog.stack.services.values().for_each(|db| world.put(db.spec.clone()).unwrap());
+        let mut request = request_with_volume("staging", staging);
+        let mut refusal = |request: &Request| {
+            let cluster = world.cluster(request);
+            let checkout = &mut Checkout { world: &mut world, machine: Machine::Fresh };
+            plan(request, &cluster, checkout).err().map(|error| error.to_string())
+        };
+        if let Some(shared) = shared {
+            let said = refusal(&request).expect(staging);
+            assert!(said.contains(&format!("--share-data {shared}")), "{said}");
+            request.consents.share_data.push(shared.to_owned());
+        }
+        assert_eq!(refusal(&request), None, "{staging}");
+    }
+}
+
+/// Deploys two replicas of a database, whose volume has this name.
+fn request_with_volume(stack: &str, name: &str) -> Request {
+    let db = json!({ "image": "db", "deploy": { "replicas": 2 }, "volumes": ["data:/data"] });
+    let file = json!({ "services": { "db": db }, "volumes": { "data": { "name": name } } });
+    let unset = |_: &str| None;
+    let converted = shoal_stackfile::convert(&file, "/srv", &|_| Ok(Vec::new()), &unset, &unset);
+    let stack = converted.unwrap().0.typed(stack).unwrap();
+    Request { stack, directory: "/srv".into(), resolve: Resolve::Never, ..Request::default() }
 }
 
 #[test]

@@ -106,6 +106,72 @@ fn a_stack_whose_name_begins_its_image_s_name_has_the_same_program_as_its_copy()
     assert_eq!(of_staging(&world, gitlab), twin(true));
 }
 
+/// Gives the service two replicas, and its volume this name.
+fn with_name(spec: &mut docker::ServiceSpec, name: &str) {
+    shoal_model::set_replicas(spec, 2);
+    container(spec).mounts.as_mut().unwrap()[0].source = Some(name.to_owned());
+}
+
+fn up_with_name(world: &mut World, stack: &str, name: &str) {
+    world.service(&format!("{stack}_db"), 2, &[], |spec| {
+        join(spec, stack);
+        with_name(spec, name);
+    });
+    run(world);
+    world.pass(10_000);
+    run(world);
+}
+
+#[test]
+fn a_template_is_a_danger_only_if_both_stacks_get_one_name() {
+    for (production, staging, is_same) in [
+        ("rows-{{.Task.Slot}}", "rows-{{.Task.Slot}}", true),
+        ("rows-{{.Task.Slot}}", "rows-{{ .Task.Slot | printf \"%s\" }}", true),
+        ("rows-{{.Task.Slot}}", "rows-2", true),
+        ("rows-2", "rows-{{.Task.Slot}}", true),
+        ("rows-{{.Node.Hostname}}", "rows-{{.Node.Hostname}}", true),
+        ("rows-{{.Task.Slot}}", "rows-3", false),
+        ("rows-{{.Task.Slot}}", "test-{{.Task.Slot}}", false),
+        ("{{.Service.Name}}-{{.Task.Slot}}", "{{.Service.Name}}-{{.Task.Slot}}", false),
+        ("rows-{{.Service.ID}}", "rows-{{.Service.ID}}", false),
+        ("rows-{{.Task.ID}}", "rows-{{.Task.ID}}", false),
+    ] {
+        let mut world = with_records();
+        up_with_name(&mut world, "blog", production);
+        let mut dangers = of_staging(&world, |spec| with_name(spec, staging));
+        dangers.retain(|kind| matches!(kind, DangerKind::SameProgram { .. }));
+        assert_eq!(dangers.len(), usize::from(is_same), "{production} and {staging}");
+    }
+}
+
+#[test]
+fn the_volumes_of_all_slots_are_reported_remembered_and_deleted() {
+    const NAME: &str = "rows-{{.Task.Slot}}";
+    let delete = |world: &mut World, stack: &str| {
+        let volumes = Some([NAME.to_owned()].into());
+        let request = DeletionRequest { stack: stack.into(), volumes, ..Default::default() };
+        let verdict = deletion::decide(&world.state, &request).unwrap();
+        world.apply(verdict.changes);
+        Vec::from_iter(verdict.deletions.into_iter().map(|deletion| deletion.kept))
+    };
+    let mut world = with_records();
+    up_with_name(&mut world, "blog", NAME);
+    up_with_name(&mut world, "staging", NAME);
+    assert_eq!(other_stacks::findings(&world.state).len(), 1);
+    let first = ["rows-1".to_owned().into()].into();
+    world.apply(usage::allow_sharing(&world.state, "staging", &first).unwrap());
+    assert_eq!(other_stacks::findings(&world.state), []);
+
+    down(&mut world, "staging_db");
+    assert_eq!(delete(&mut world, "staging"), vec![Some(Kept::LeftTo("blog".into())); 2]);
+    down(&mut world, "blog_db");
+    assert_eq!(
+        of_staging(&world, |spec| with_name(spec, NAME)),
+        [DangerKind::SameProgram { stack: "blog".into(), is_removed: true }]
+    );
+    assert_eq!(delete(&mut world, "blog"), [None, None]);
+}
+
 #[test]
 fn sharing_that_exists_continues_and_is_reported_until_it_is_allowed() {
     let mut world = with_records();
