@@ -24,6 +24,7 @@ License: Apache-2.0
 AutoReqProv: no
 Requires: ca-certificates
 Requires(post): (shadow-utils or shadow)
+Requires(post): findutils
 Requires(post): grep
 Recommends: buildah >= 1.28
 Recommends: runc
@@ -76,9 +77,8 @@ if [ "$1" = 1 ]; then
 fi
 
 if [ -d /run/systemd/system ]; then
-    /usr/lib/systemd/systemd-sysctl /usr/lib/sysctl.d/60-shoal.conf || true
+    /usr/lib/shoal/configure-host || true
     systemctl daemon-reload || true
-    if systemctl --quiet is-active systemd-networkd.service; then networkctl reload || true; fi
     # Containers and their connections continue while the daemon is replaced.
     if systemctl --quiet is-enabled shoal.service; then action=restart; else action=try-restart; fi
     systemctl $action shoal.service || true

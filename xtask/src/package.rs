@@ -6,6 +6,8 @@
 
 mod check;
 mod cross;
+#[cfg(test)]
+mod installer_tests;
 mod inventory;
 mod program;
 pub(crate) mod rpm;
@@ -34,8 +36,9 @@ pub(crate) use version::is_build_of;
 const SETTINGS: &str = "etc/shoal/daemon.json";
 
 /// Files in `xtask/packaging/`, and where they are installed.
-const FILES: [(&str, &str); 13] = [
+const FILES: [(&str, &str); 14] = [
     ("apparmor.profile", "etc/apparmor.d/shoal"),
+    ("configure-host", "usr/lib/shoal/configure-host"),
     ("daemon.json", SETTINGS),
     ("docker-alias", "usr/lib/systemd/system-generators/shoal-docker-alias"),
     ("firewalls/etc/fail2ban/action.d/shoal.conf", "etc/fail2ban/action.d/shoal.conf"),
@@ -215,7 +218,7 @@ fn copy_files(from: &Path, tree: &Path) -> anyhow::Result<()> {
         let file = from.join(file);
         if from == packaging() || file.exists() {
             write(&tree.join(to), &read(&file)?)?;
-            // The generator is a program.
+            // Some of the files are programs.
             fs::set_permissions(tree.join(to), fs::metadata(&file)?.permissions())?;
         }
     }

@@ -87,8 +87,7 @@ install_xz() {
 # A tarball has no installation script. The daemon also starts if these steps fail.
 configure_host() {
     getent group docker >/dev/null || groupadd --system docker
-    "$root/usr/lib/systemd/systemd-sysctl" "$root/usr/lib/sysctl.d/60-shoal.conf"
-    if systemctl --quiet is-active systemd-networkd.service; then networkctl reload; fi
+    "$root/usr/lib/shoal/configure-host"
 }
 
 remove_xz() {
