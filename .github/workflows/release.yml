@@ -107,13 +107,15 @@ jobs:
       - uses: actions/attest@v4
         with:
           subject-checksums: assets/SHA256SUMS
+      - name: Write the notes
+        run: xtask/packaging/release-notes.sh "${GITHUB_REF_NAME#v}" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME" >notes.md
       - name: Publish
         env:
           GH_TOKEN: ${{ github.token }}
           IS_CANDIDATE: ${{ contains(github.ref_name, '-') }}
         run: >-
           gh release create "$GITHUB_REF_NAME" assets/* --verify-tag --prerelease="$IS_CANDIDATE"
-          --title "Shoal ${GITHUB_REF_NAME#v}" --notes-file xtask/packaging/release-notes.md
+          --title "Shoal ${GITHUB_REF_NAME#v}" --notes-file notes.md
 
   # The site has the apt repositories. A release that a workflow creates triggers no other workflow.
   site:
