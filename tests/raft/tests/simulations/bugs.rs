@@ -1,7 +1,7 @@
 //! The proof that the seeds can find something: each of these bugs is found within its budget, by a rule that is
 //! about its like; and without it the same seed finds nothing.
 
-use crate::seeds::usual_seeds;
+use crate::seeds::{repeated_seeds, usual_seeds};
 use shoal_common::effort::short_or_long;
 use shoal_raft_tests::{Bug, Rule, alone, run_until_found};
 use std::collections::BTreeSet;
@@ -49,8 +49,8 @@ fn each_seeded_bug_is_found_by_its_rule_within_its_budget_and_nothing_is_without
     let found: Vec<_> = PROOFS.iter().map(find).collect();
     let mut seeds: BTreeSet<u64> = found.iter().flatten().copied().collect();
     let mut wrong: Vec<String> = found.into_iter().filter_map(Result::err).collect();
-    // Another test runs the usual seeds without a bug.
-    seeds.retain(|seed| !usual_seeds().contains(seed));
+    // Other tests run these seeds without a bug.
+    seeds.retain(|seed| !usual_seeds().contains(seed) && !repeated_seeds().contains(seed));
     for seed in seeds {
         let without = alone(seed, None, false).violation;
         wrong

@@ -9,6 +9,11 @@ pub(crate) fn usual_seeds() -> Range<u64> {
     short_or_long(6..9, 1..41)
 }
 
+/// The seeds that run twice.
+pub(crate) fn repeated_seeds() -> Range<u64> {
+    short_or_long(1..2, 1..4)
+}
+
 /// `SHOAL_RAFT_SEED=7` prints all events of one seed, `SHOAL_RAFT_SEEDS=1000..2000` runs a range.
 fn seeds() -> Range<u64> {
     let number = |text: &str| text.trim().parse::<u64>().expect("a seed is a number");
@@ -71,8 +76,9 @@ fn far_managers_keep_their_leader_and_replace_a_lost_one_within_twenty_round_tri
 
 #[test]
 fn the_same_seed_does_the_same() {
-    for seed in 1..=short_or_long(1, 3) {
+    for seed in repeated_seeds() {
         let [first, second] = [(); 2].map(|()| alone(seed, None, false));
+        assert!(first.violation.is_none(), "seed {seed}: {:?}", first.violation);
         if first.fingerprint != second.fingerprint {
             let differ = first.story.iter().zip(&second.story).find(|(a, b)| a != b);
             panic!("seed {seed}: {differ:?}, {:?} and {:?}", first.figures, second.figures);

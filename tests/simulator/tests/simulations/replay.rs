@@ -8,17 +8,14 @@ fn seeds() -> Vec<u64> {
 }
 
 #[test]
-fn a_seed_twice_is_the_same_to_the_bit() {
+fn a_seed_is_the_same_to_the_bit_twice_and_in_another_process() {
+    let of_another_seed = simulate(1, false).trace;
     for seed in seeds() {
-        assert_eq!(simulate(seed, false), simulate(seed, false), "seed {seed}");
-    }
-    assert_ne!(simulate(1, false).trace, simulate(2, false).trace);
-}
+        let first = simulate(seed, false);
+        assert_eq!(first, simulate(seed, false), "seed {seed}");
+        assert_ne!(first.trace, of_another_seed, "seed {seed}");
 
-#[test]
-fn a_seed_is_the_same_in_another_process() {
-    for seed in seeds() {
-        let here = format!("seed {seed} (trace {:016x})", simulate(seed, false).trace);
+        let here = format!("seed {seed} (trace {:016x})", first.trace);
         let output = Command::new(env!("CARGO_BIN_EXE_shoal-simulate"))
             .args(["--seed", &seed.to_string()])
             .output()
