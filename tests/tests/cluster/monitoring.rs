@@ -3,7 +3,10 @@
 
 mod one_job;
 
-use crate::fixture::{own_swarm, sh, sh_until};
+use crate::{
+    fixture::{own_swarm, sh, sh_until},
+    night::repository_flags,
+};
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use shoal_tests::{Node, Outcome, patiently, provided, wait_for};
@@ -36,8 +39,7 @@ const WORKLOAD: &str = r#"
     shoal service create -d --name mon-pool --network mon-app shoal-web:1 nc -ll -p 5432 -e cat
     create mon-site -l shoal.http.host=mon.internal
     create mon-none -l shoal.http.host=none.internal --replicas 0
-    shoal address create 192.0.2.100
-    echo sesame >key; shoal backup enable --repository $REPOSITORY --password-file key"#;
+    shoal address create 192.0.2.100"#;
 
 fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../control/shoal/monitoring")
@@ -163,7 +165,8 @@ fn every_query_of_dashboard_and_alerts_is_answered_by_a_cluster_with_traffic() {
     let configuration = format!("{}rule_files: [{}]", hurried(&job), rules.display());
     let place = cluster.directory().join("prometheus");
     let prometheus = Prometheus::start(&programs, node, &place, &configuration);
-    sh(node, &format!("REPOSITORY={}/repository; {WORKLOAD}", cluster.directory().display()));
+    sh(node, WORKLOAD);
+    sh(node, &format!("shoal backup enable {}", repository_flags(&cluster, "repository")));
     let probe = cluster.wait_for_tasks("mon-probe", 1, patiently()).unwrap().remove(0);
     cluster.exec(&probe, "echo 'orders_total 1' >/www/metrics").unwrap().ok().unwrap();
     // The second line to `mon-pool` is a later request on an open connection.

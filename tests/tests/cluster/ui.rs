@@ -1,6 +1,9 @@
 //! The web page of a manager, in a real browser.
 
-use crate::fixture::{own_swarm, sh};
+use crate::{
+    fixture::{own_swarm, sh},
+    night::repository_flags,
+};
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use shoal_tests::{Node, patiently, provided, wait_for};
@@ -192,7 +195,8 @@ fn a_browser_shows_a_shop_in_all_views_and_leads_to_its_dead_database() {
     the_views_show_the_healthy_shop(&mut browser);
     assert_eq!(browser.evaluate(include_str!("ui/outages.js")).unwrap(), json!([]));
 
-    a_volume_has_its_standby_and_its_backup(&mut browser, node);
+    let repository = repository_flags(&cluster, "repository");
+    a_volume_has_its_standby_and_its_backup(&mut browser, node, &repository);
 
     cluster.node(1).power_off().unwrap();
     // An operator opens the page when the outage has begun.
@@ -263,9 +267,12 @@ fn the_views_show_the_healthy_shop(browser: &mut Browser) {
     }
 }
 
-fn a_volume_has_its_standby_and_its_backup(browser: &mut Browser, node: &Node) {
-    sh(node, "shoal service create -d --name mail -l shoal.standby=5s -l shoal.backup=@daily --mount src=letters,dst=/data shoal-web:1
-         echo word >key; shoal backup enable --repository $PWD/repository --password-file key");
+fn a_volume_has_its_standby_and_its_backup(browser: &mut Browser, node: &Node, repository: &str) {
+    sh(
+        node,
+        "shoal service create -d --name mail -l shoal.standby=5s -l shoal.backup=@daily --mount src=letters,dst=/data shoal-web:1",
+    );
+    sh(node, &format!("shoal backup enable {repository}"));
     for condition in [
         "cell('volumes', 'shop_rows', 'Standby') === 'none' && cell('volumes', 'shop_rows', 'Last backup') === 'never'",
         r"/^node\d\s+copied/.test(cell('volumes', 'letters', 'Standby'))",

@@ -1,3 +1,4 @@
+use super::{repository, repository_flags};
 use crate::{
     fixture::{own_swarm, sh, sh_fails, sh_until},
     managers::whole,
@@ -8,17 +9,9 @@ use std::fs;
 
 const PAGE: &str = include_str!("../../../../docs/data/backup-restore.md");
 
-/// A directory that all nodes see, and its password file as Windows saves it.
-fn repository(cluster: &Cluster) -> [String; 2] {
-    let paths =
-        ["repository", "key"].map(|name| cluster.directory().join(name).display().to_string());
-    fs::write(&paths[1], "\u{feff}open sesame\r\n").unwrap();
-    paths
-}
-
 /// Backs up the service `db` and a site, deletes all three hosts, and runs the manual's commands.
 pub(super) fn from_nothing(cluster: &mut Cluster) {
-    let [location, key] = repository(cluster);
+    let [location, key] = repository(cluster, "repository");
     sh(cluster.node(0),
         "shoal http enable --ca own; echo precious | shoal secret create word -
          shoal node update --label-add site=yes node3; shoal service update -d --label-add shoal.backup=@daily db
@@ -82,7 +75,7 @@ pub(super) fn from_nothing(cluster: &mut Cluster) {
 fn backups_are_made_tested_and_thinned_out_and_each_failure_is_named() {
     let cluster = own_swarm(2);
     let ([one, two], [location, key]) =
-        ([0, 1].map(|index| cluster.node(index)), repository(&cluster));
+        ([0, 1].map(|index| cluster.node(index)), repository(&cluster, "repository"));
     let restic = format!("restic --no-cache -r {location} -p {key}");
     let snapshots = || sh(one, "shoal backup ls data --format '{{.ID}}'");
     sh(
@@ -205,8 +198,7 @@ fn backups_are_made_tested_and_thinned_out_and_each_failure_is_named() {
 #[test]
 fn all_data_of_a_task_is_saved_at_one_moment_and_comes_back_from_nothing() {
     let mut cluster = own_swarm(1);
-    let [location, key] = repository(&cluster);
-    let flags = format!("--repository {location} --password-file {key}");
+    let flags = repository_flags(&cluster, "repository");
     let node = cluster.node(0);
     sh(node,
         "shoal create --name base shoal-web:1; shoal commit -c 'VOLUME /db/data' base app:1
@@ -260,12 +252,12 @@ fn all_data_of_a_task_is_saved_at_one_moment_and_comes_back_from_nothing() {
 #[test]
 fn a_lost_host_path_comes_back_from_its_backup_as_the_status_advises() {
     let cluster = own_swarm(1);
-    let [location, key] = repository(&cluster);
+    let [location, key] = repository(&cluster, "repository");
     let node = cluster.node(0);
     sh(node,
         "mkdir site; echo page >site/row
          shoal service create --name app -l shoal.backup=@yearly -l shoal.binds=keep --stop-signal KILL \\
-             --mount type=bind,src=$PWD/site,dst=/site shoal-web:1"
+             --update-monitor 1s --mount type=bind,src=$PWD/site,dst=/site shoal-web:1"
     );
     sh_until(node, "shoal volume where", "/site");
     sh(node, &format!("shoal backup enable --repository {location} --password-file {key}"));

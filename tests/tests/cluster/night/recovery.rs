@@ -1,4 +1,5 @@
 //! Standby copies and backups together, on one and two nodes.
+use super::repository_flags;
 use crate::{
     fixture::{own_swarm, sh, sh_fails, sh_until},
     status::advised,
@@ -7,14 +8,6 @@ use shoal_tests::{Cluster, Node, Postgres, patiently, provided};
 use std::{fs, path::Path};
 
 const TWO_VOLUMES: &str = "--mount src=wal,dst=/wal -e WAL=/wal -l shoal.backup=@yearly";
-
-/// The flags for a repository that all nodes see.
-fn repository(cluster: &Cluster, name: &str) -> String {
-    let key = cluster.directory().join("key");
-    fs::write(&key, "open sesame").unwrap();
-    let location = cluster.directory().join(name);
-    format!("--repository {} --password-file {}", location.display(), key.display())
-}
 
 /// Leaves a host with an empty disk and no daemon.
 fn destroy_disk(cluster: &mut Cluster, index: usize) {
@@ -45,7 +38,7 @@ fn add_row(cluster: &Cluster, root: &Path, entrance: usize, row: i64) -> i64 {
 fn postgresql_on_two_volumes_gets_all_rows_back_when_the_only_manager_loses_its_disk() {
     let Some(root) = provided("SHOAL_POSTGRES", "a real database") else { return };
     let mut cluster = own_swarm(2);
-    let nightly = repository(&cluster, "nightly");
+    let nightly = repository_flags(&cluster, "nightly");
     sh_until(cluster.node(0), "shoal volume create rows; shoal volume ls --cluster", "node1");
     Postgres::new(&cluster, &root)
         .unwrap()
@@ -94,7 +87,7 @@ fn postgresql_on_two_volumes_gets_all_rows_back_when_the_only_manager_loses_its_
     assert_eq!(add_row(&cluster, &root, 1, 5), 5);
 
     // That cluster has one node.
-    let single = repository(&cluster, "single");
+    let single = repository_flags(&cluster, "single");
     sh(cluster.node(1), &format!("shoal backup enable {single}; shoal backup run"));
     destroy_disk(&mut cluster, 1);
     restore(cluster.node(1), &from_backup, &single);
@@ -133,7 +126,10 @@ fn deployments_keep_the_protection_and_a_restore_keeps_the_standbys_newer_copy()
     says("shoal volume prune -af", "shop_rows is kept");
     says("shoal stack deploy -d -c shop.yml shop", "keeps its backups");
     cluster.wait_for_tasks("shop_db", 1, patiently()).unwrap();
-    sh(one, &format!("shoal backup enable {}; shoal backup run", repository(&cluster, "all")));
+    sh(
+        one,
+        &format!("shoal backup enable {}; shoal backup run", repository_flags(&cluster, "all")),
+    );
     sh(one, "echo later >volumes/shop_rows/_data/row");
     assert_eq!(one.next_round().unwrap().id, pair);
 
