@@ -105,7 +105,7 @@ fn a_deployer_deploys_its_stack_with_both_clients_and_finds_no_way_out() {
             "ci",
             "printf content-of-votes | shoal secret create votes_key -
         shoal service create --name votes_far --constraint node.hostname==node1 --secret votes_key \
-            --stop-signal KILL web:1 sh -c 'echo votes-line; sleep 999'",
+            --update-monitor 1s --stop-signal KILL web:1 sh -c 'echo votes-line; sleep 999'",
         ),
     );
     let read = "cat /run/secrets/votes_key";
@@ -189,7 +189,8 @@ fn a_removed_token_ends_its_streams(cluster: &Cluster) {
         node,
         &by(
             "ci",
-            "shoal service create --name votes_last --stop-signal KILL web:1 sh -c 'echo begun; sleep 999'",
+            "shoal service create --name votes_last --update-monitor 1s --stop-signal KILL \
+             web:1 sh -c 'echo begun; sleep 999'",
         ),
     );
     let streams = [

@@ -399,8 +399,8 @@ fn logs_and_standbys_work_between_two_homes_and_direct_transport_is_reported() {
     let manager = sites.node(0);
     let create = format!(
         "shoal service create --name db --constraint node.role==worker --mount src=rows,dst=/rows \
-         -p 8080:80 --label shoal.standby=10s --label shoal.lb.transport=direct {WEB_IMAGE} \
-         sh -c 'echo {PAYLOAD} | tee /rows/one; exec httpd -f'"
+         -p 8080:80 --label shoal.standby=10s --label shoal.lb.transport=direct \
+         --update-monitor 1s {WEB_IMAGE} sh -c 'echo {PAYLOAD} | tee /rows/one; exec httpd -f'"
     );
     sh(manager, &create);
     sh_until(manager, "shoal service logs db", PAYLOAD);

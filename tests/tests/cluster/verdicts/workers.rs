@@ -37,7 +37,7 @@ fn refused_and_forbidden_connections_roll_back_and_an_outage_does_not() {
              {create} -d --name vault --label shoal.policy.allow-from=db {WEB_IMAGE}
              {create} -d --name queue {WEB_IMAGE} sh -c 'httpd -p 80; sleep 9999'
              {create} -d --name cache --label shoal.lb.wait=2m {WEB_IMAGE}
-             {create} --name db {WEB_IMAGE}"
+             {create} --name db --update-monitor 1s {WEB_IMAGE}"
         ),
     );
     let create_worker = |name: &str, server: &str| {
