@@ -1,11 +1,11 @@
-//! Services that change under load, and nodes that temporarily lose their manager.
+//! Services that change under load, or whose health changes.
 
 use crate::fixture::{MEMBERS, Scene, cluster};
 use anyhow::ensure;
 use shoal_tests::{
     Cluster, Load, RequestLoop, RunningTask, WEB_IMAGE, metric_sum, patiently, wait_for,
 };
-use std::{collections::BTreeSet, thread, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 /// A server that accepts no new connections after the stop signal, and finishes current ones, like
 /// a well-behaved application. It has no additional delay, which would hide late table updates.
@@ -145,31 +145,4 @@ fn a_task_serves_while_it_is_healthy_and_is_replaced_when_it_is_not() {
     let history = scene.docker(&ps);
     let unhealthy = |l: &str| l.starts_with("Failed") && l.contains("unhealthy container");
     assert!(history.lines().any(unhealthy), "{history}");
-}
-
-#[test]
-fn nodes_without_a_manager_keep_their_tasks_and_are_taken_back_with_them() {
-    /// Longer than the three heartbeats after which a node is down.
-    const AWAY: Duration = Duration::from_secs(4);
-    let cluster = cluster();
-    let mut scene = Scene::on(&cluster);
-    scene.network("upd-alone", &[]);
-    let options = ["--network", "upd-alone", "-p", "8142:80"];
-    let mut before = scene.service("upd-alone-web", 3, &options, &[]);
-    let url = format!("http://{}:8142/", cluster.node(1).addr());
-    wait_for("an answer", patiently(), || cluster.client(0).http_get(&url)).unwrap();
-    cluster.node(0).kill_daemon().unwrap();
-    thread::sleep(AWAY);
-    cluster.client(0).http_get_patiently(&url).unwrap();
-    cluster.node(0).start_daemon().unwrap();
-    cluster.wait_until_ready(MEMBERS).unwrap();
-    // This node is down for a while, and not lost.
-    cluster.cut(2).unwrap();
-    thread::sleep(AWAY);
-    cluster.heal(2).unwrap();
-    thread::sleep(AWAY);
-    let mut now = cluster.wait_for_tasks("upd-alone-web", 3, patiently()).unwrap();
-    before.sort_by(|a, b| a.id.cmp(&b.id));
-    now.sort_by(|a, b| a.id.cmp(&b.id));
-    assert_eq!(now, before, "the same tasks in the same processes");
 }

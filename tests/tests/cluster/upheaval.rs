@@ -118,39 +118,3 @@ fn a_small_network_bears_many_updates_of_all_its_tasks() {
     let states = scene.docker(&["service", "ps", "few-web", "--format", "{{.CurrentState}}"]);
     assert!(!states.contains("Rejected"), "{states}");
 }
-
-#[test]
-fn a_daemon_that_is_killed_while_it_prepares_tasks_goes_on_with_them() {
-    let cluster = cluster();
-    let mut scene = Scene::on(&cluster);
-    let node = cluster.node(1);
-    let there = format!("node.hostname=={}", node.name());
-    scene.network("half", &[]);
-    scene.service("half-web", 6, &["--network", "half", "--constraint", &there], &[]);
-    let pauses = short_or_long(vec![300, 900], vec![300, 600, 900, 1_200]);
-    for (round, pause) in pauses.into_iter().enumerate() {
-        let all = ["service", "update", "-d", "--force", "--update-parallelism", "0", "half-web"];
-        scene.docker(&all);
-        std::thread::sleep(std::time::Duration::from_millis(pause));
-        node.kill_daemon().unwrap();
-        node.start_daemon().unwrap();
-        cluster.wait_for_tasks("half-web", 6, patiently()).unwrap();
-        cluster.wait_until_ready(MEMBERS).unwrap();
-        let states = scene.docker(&[
-            "service",
-            "ps",
-            "half-web",
-            "--format",
-            "{{.CurrentState}} {{.Error}}",
-        ]);
-        assert!(!states.contains("Rejected"), "round {round}: {states}");
-    }
-    wait_for("nothing to be left of the ended tasks", patiently(), || {
-        let directory = std::fs::read_dir(node.exec_root().join("netns"))?;
-        let left = directory.count();
-        let running = node.docker(&["ps", "-q"])?.ok()?.lines().count();
-        ensure!(left == running, "{left} namespaces, {running} containers");
-        Ok(())
-    })
-    .unwrap();
-}

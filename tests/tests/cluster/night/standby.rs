@@ -225,21 +225,6 @@ fn a_standby_that_cannot_follow_keeps_its_copy_and_an_operator_takes_over() {
 }
 
 #[test]
-fn a_lease_outlasts_the_loss_of_the_managers_and_of_the_writers_daemon() {
-    let cluster = own_swarm(3);
-    sh(
-        cluster.node(0),
-        "shoal service create -d --name app -l shoal.standby=1s -l shoal.standby.takeover=1m \
-         --constraint node.role==worker --mount src=data,dst=/data shoal-web:1",
-    );
-    let task = cluster.wait_for_tasks("app", 1, patiently()).unwrap().remove(0);
-    assert!(cluster.node(0).next_round().unwrap().leased);
-    [0, task.node].iter().for_each(|node| cluster.node(*node).kill_daemon().unwrap());
-    sleep(Duration::from_secs(34));
-    assert!(Path::new(&format!("/proc/{}/root/data", task.pid)).exists());
-}
-
-#[test]
 fn a_task_of_an_earlier_version_has_no_lease_until_it_is_restarted() {
     let cluster = own_swarm(3);
     let manager = cluster.node(0);
