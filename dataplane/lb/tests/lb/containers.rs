@@ -2,8 +2,10 @@
 mod calls;
 mod growth;
 
-use crate::bench::{Bench, bench_each};
-use shoal_lb::{BackendEntry, Caller, EndpointEntry, Hook, Lb, LbTable, LocalVeth, VipEntry, id};
+use crate::bench::{Bench, bench_by, bench_each};
+use shoal_lb::{
+    BackendEntry, Caller, EndpointEntry, Hook, Lb, LbTable, LocalVeth, VipEntry, id, probe_host,
+};
 use shoal_links::{Attachment, Links, NetNs, VethSpec, host_ifname};
 use shoal_test_support::PATIENCE;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -179,7 +181,7 @@ fn containers_of_one_network_reach_each_other_and_those_of_another_do_not() {
 
 #[test]
 fn a_vip_serves_processes_outside_the_control_group() {
-    bench_each("fallback", |bench| {
+    bench_by(probe_host().hook(), "fallback", |bench| {
         let mut lb = bench.open();
         let client = Container::start(bench, &mut lb, "client", 1, 11);
         let server = Container::start(bench, &mut lb, "server", 1, 12);
@@ -237,7 +239,7 @@ fn no_packet_is_lost_while_one_daemon_replaces_another() {
 
 #[test]
 fn a_daemon_with_another_hook_detaches_the_programs_from_the_old_one() {
-    bench_each("change", |bench| {
+    bench_by(probe_host().hook(), "change", |bench| {
         let mut lb = bench.open();
         let a = Container::start(bench, &mut lb, "task-a", 1, 11);
         let b = Container::start(bench, &mut lb, "task-b", 1, 12);

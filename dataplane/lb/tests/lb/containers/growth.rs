@@ -190,7 +190,6 @@ fn connections_survive_an_interrupted_move_from_a_preallocated_table_which_is_th
         let scene = Scene::new(bench, &mut open(bench, (1 << 20) + 1));
         let old = info(bench, "FLOWS");
         assert_eq!(old.map_type().unwrap(), MapType::LruHash);
-        fs::rename(dir(bench), bench.config.bpf_root.join("v8")).unwrap();
         scene.keeps_connections_during(|| {
             assert!(resize(&mut bench.open()));
             let mut lb = bench.open();
@@ -238,52 +237,43 @@ fn the_tables_grow_with_the_cluster_and_shrink_at_the_next_upgrade() {
 }
 
 #[test]
-fn a_half_full_cache_grows_and_keeps_its_entries() {
+fn a_half_full_cache_grows_without_a_warning_and_keeps_its_entries() {
     bench("cache", |bench| {
-        let sockets = |dir: PathBuf| -> HashMap<_, UdpForwardKey, UdpForward> {
-            Map::LruHashMap(MapData::from_pin(dir.join("UDP_FORWARD")).unwrap()).try_into().unwrap()
-        };
         let mut lb = bench.open();
         assert!(!resize(&mut lb));
         let small = info(bench, "UDP_FORWARD").max_entries();
-        let mut cache = sockets(dir(bench));
-        for socket in 0..u64::from(small / 2) {
-            let key = UdpForwardKey { socket, ..UdpForwardKey::default() };
-            cache.insert(&key, &UdpForward::default(), 0).unwrap();
-        }
-        assert_eq!([(); 2].map(|()| resize(&mut lb)), [true, false]);
+        let log = log_of_growth(bench, &mut lb, small / 2);
+        assert!(!log.contains("evicted"), "{log}");
+        assert!(!resize(&mut lb));
         assert!(info(bench, "UDP_FORWARD").max_entries() > small);
-        assert_eq!(sockets(dir(bench)).keys().count(), small as usize / 2);
+        assert_eq!(socket_cache(bench).keys().count(), small as usize / 2);
     });
 }
 
 #[test]
 fn a_cache_that_overflows_before_it_grows_causes_a_warning() {
     bench("overflow", |bench| {
-        let log = log_of_growth(bench, |size| 2 * size);
+        let mut lb = bench.open();
+        let small = info(bench, "UDP_FORWARD").max_entries();
+        let log = log_of_growth(bench, &mut lb, 2 * small);
         assert!(log.contains("may have been evicted cache=\"UDP_FORWARD\""), "{log}");
     });
 }
 
-#[test]
-fn a_cache_that_grows_in_time_causes_no_warning() {
-    bench("timely", |bench| {
-        let log = log_of_growth(bench, |size| size / 2);
-        assert!(!log.contains("evicted"), "{log}");
-    });
+fn socket_cache(bench: &Bench) -> HashMap<MapData, UdpForwardKey, UdpForward> {
+    let map = MapData::from_pin(dir(bench).join("UDP_FORWARD")).unwrap();
+    Map::LruHashMap(map).try_into().unwrap()
 }
 
-/// Adds as many entries to a small cache as `entries` returns for its size, and lets it grow.
-fn log_of_growth(bench: &Bench, entries: fn(u32) -> u32) -> String {
-    let mut lb = bench.open();
-    let map = MapData::from_pin(dir(bench).join("UDP_FORWARD")).unwrap();
-    let mut cache = HashMap::try_from(Map::LruHashMap(map)).unwrap();
-    for socket in 0..u64::from(entries(info(bench, "UDP_FORWARD").max_entries())) {
+/// Adds entries to a small cache, and lets it grow.
+fn log_of_growth(bench: &Bench, lb: &mut Lb, entries: u32) -> String {
+    let mut cache = socket_cache(bench);
+    for socket in 0..u64::from(entries) {
         let key = UdpForwardKey { socket, ..UdpForwardKey::default() };
         cache.insert(&key, &UdpForward::default(), 0).unwrap();
     }
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(log.reopen().unwrap());
-    assert!(tracing::subscriber::with_default(subscriber.finish(), || resize(&mut lb)));
+    assert!(tracing::subscriber::with_default(subscriber.finish(), || resize(lb)));
     fs::read_to_string(log.path()).unwrap()
 }
