@@ -1,9 +1,10 @@
 //! Network namespaces that end with a thread.
 use std::{
     fs,
+    io::Write as _,
     net::IpAddr,
     panic,
-    process::Command,
+    process::{Command, Stdio},
     sync::mpsc::{self, Sender},
     thread::{self, JoinHandle},
 };
@@ -125,4 +126,20 @@ pub fn ip(arguments: &str) {
         "ip {arguments}: {}",
         String::from_utf8_lossy(&output.stderr).trim()
     );
+}
+
+/// As [`ip`] for several commands, in one process. Hundreds of tests set up a node.
+pub(crate) fn ip_batch(commands: &[String]) {
+    let commands = commands.join("\n");
+    let mut child = Command::new("ip")
+        .args(["-batch", "-"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("`ip` is installed (package iproute2)");
+    let input = child.stdin.as_mut().expect("it is piped");
+    input.write_all(commands.as_bytes()).expect("`ip` reads its commands");
+    let output = child.wait_with_output().expect("it has started");
+    assert!(output.status.success(), "{commands}\n{}", String::from_utf8_lossy(&output.stderr));
 }

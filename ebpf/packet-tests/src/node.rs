@@ -17,10 +17,14 @@ use aya::{
 use shoal_maps::{DropReason, HOST_VETH_MACS};
 use shoal_test_support::PATIENCE;
 
-use crate::{Family, Frame, Namespace, Tables, host_mac, ip, local_mac, system};
+use crate::{
+    Family, Frame, Namespace, Tables, host_mac, ip, local_mac, namespace::ip_batch, system,
+};
 
 /// How long to watch for packets that must not come.
 const QUIET: Duration = Duration::from_millis(100);
+/// The device group of a node's veths. The kernel deletes a group as fast as one device.
+const VETH_GROUP: &str = "1";
 
 /// Where packets are sent and captured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,16 +103,20 @@ impl Node {
         let (b_index, b_socket) = link("task-b", b);
         let (uplink, outside_socket) = link("uplink", outside);
         let tunnel = system::tun("shoal0").expect("a TUN device");
-        ip("link set shoal0 mtu 1420 up");
+        let mut commands = vec!["link set shoal0 mtu 1420 up".to_owned()];
         for family in [Family::V4, Family::V6] {
             let (node, bits) = (family.outside(1), if family == Family::V4 { 24 } else { 64 });
             let nodad = if family == Family::V6 { " nodad" } else { "" };
-            ip(&format!("address add {node}/{bits} dev uplink{nodad}"));
-            system::wait_for_address(node);
+            commands.push(format!("address add {node}/{bits} dev uplink{nodad}"));
             let mac = text(local_mac(uplink));
             for host in [8, 9].map(|host| family.outside(host)) {
-                ip(&format!("neighbour add {host} lladdr {mac} dev uplink nud permanent"));
+                commands
+                    .push(format!("neighbour add {host} lladdr {mac} dev uplink nud permanent"));
             }
+        }
+        ip_batch(&commands);
+        for family in [Family::V4, Family::V6] {
+            system::wait_for_address(family.outside(1));
         }
         let tunnel_index = system::ifindex("shoal0");
         tables.config(Node::overlay(), tunnel_index, uplink);
@@ -471,9 +479,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         // The kernel removes them some time after their peers' namespaces; another node may be
         // created sooner.
-        for device in ["task-a", "task-b", "uplink", "uplink-2"] {
-            let _ = Command::new("ip").args(["link", "delete", device]).output();
-        }
+        let _ = Command::new("ip").args(["link", "delete", "group", VETH_GROUP]).output();
     }
 }
 
@@ -534,7 +540,10 @@ fn is_from_kernel(ip: &[u8]) -> bool {
 
 /// Creates a veth pair into a namespace, where its end is `eth0`, and a packet socket on that.
 fn link(name: &str, namespace: &Namespace) -> (u32, OwnedFd) {
-    ip(&format!("link add {name} type veth peer name eth0 netns {}", namespace.id));
+    ip(&format!(
+        "link add {name} group {VETH_GROUP} type veth peer name eth0 netns {}",
+        namespace.id
+    ));
     let index = system::ifindex(name);
     let (host, local) = (text(host_mac(index)), text(local_mac(index)));
     let socket = namespace.run(move || {
