@@ -1,4 +1,4 @@
-//! What tests and benchmarks of standby copies and floating addresses share.
+//! What the tests of standby copies and floating addresses share.
 
 use crate::{Cluster, Node, patiently, wait_for};
 use anyhow::{Context as _, ensure};

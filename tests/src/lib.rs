@@ -67,7 +67,7 @@ pub use outcome::{Outcome, metric_series, metric_sum, patiently, wait_for, watch
 pub use outside::{Outside, Visits};
 pub use paths::Paths;
 pub use postgres::Postgres;
-pub use program::{busybox, earlier_program, is_release_0_3, provided, shoal, skip, start_logging};
+pub use program::{busybox, earlier_program, provided, shoal, skip, start_logging};
 pub use request_loop::{RequestLoop, RequestLoopResult};
 pub use scrapes::scrape_all;
 pub use service::{RunningTask, nslookup};

@@ -87,12 +87,6 @@ pub fn earlier_program(what: &str) -> Option<PathBuf> {
     found
 }
 
-/// Whether a program is of release 0.3.0, which some aims of benchmarks refer to.
-pub fn is_release_0_3(program: &Path) -> bool {
-    let printed = Command::new(program).arg("--version").output();
-    printed.is_ok_and(|printed| printed.stdout.starts_with(b"shoal 0.3."))
-}
-
 /// Starts a program that writes to a log.
 pub fn start_logging(command: &mut Command, log: &Path) -> anyhow::Result<()> {
     let file = fs::File::create(log)?;

@@ -35,9 +35,9 @@ pub(crate) fn bench(
             || is_start
             || runs_kernel("nodes")
             || name == "overlay" && part.as_deref() == Some("disturbed")
-            || ["scale", "change", "databases", "egress"].contains(&name),
-        "only `control start`, `kernel nodes`, `overlay disturbed`, `scale`, `change`, \
-         `databases` and `egress` take --earlier"
+            || ["databases", "egress"].contains(&name),
+        "only `control start`, `kernel nodes`, `overlay disturbed`, `databases` and `egress` \
+         take --earlier"
     );
     let runs_daemons =
         name == "overlay" && matches!(part.as_deref(), Some("nat" | "lines" | "disturbed"));
@@ -47,15 +47,14 @@ pub(crate) fn bench(
             || is_trouble
             || is_start
             || runs_daemons
-            || ["change", "footprint", "databases", "dns", "egress", "nodes", "runtime"]
-                .contains(&name),
-        "only `change`, `footprint`, `databases`, `dns`, `egress`, `nodes`, `runtime`, \
+            || ["footprint", "databases", "dns", "egress", "nodes", "runtime"].contains(&name),
+        "only `footprint`, `databases`, `dns`, `egress`, `nodes`, `runtime`, \
          `control start`, `lb trouble`, `overlay nat`, `overlay lines` and `overlay disturbed` take --program"
     );
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.
     let alone = name == "placement";
-    if ["vip", "lb", "overlay", "kernel"].contains(&name) {
+    if ["lb", "overlay", "kernel"].contains(&name) {
         packages::install(&[
             packages::Package::new("iperf3", "measures throughput"),
             packages::Package::new("nftables", "load balancer to compare with"),
@@ -112,10 +111,7 @@ pub(crate) fn bench(
     if runs_kernel("apps") {
         docker::applications()?;
     }
-    if name == "failover" {
-        packages::install(&[packages::Package::new("xfsprogs", "makes a disk with reflinks")])?;
-    }
-    if runs_kernel("apps") || ["failover", "databases"].contains(&name) {
+    if runs_kernel("apps") || name == "databases" {
         let postgres = docker::postgres().context("there is no PostgreSQL to measure")?;
         environment.push(("SHOAL_POSTGRES", postgres.display().to_string()));
     }

@@ -162,22 +162,20 @@ enum Task {
     Fuzz(fuzz::Options),
     /// Run a benchmark
     Bench {
-        /// Name of the benchmark: `vip` measures throughput and connections through a VIP, `lb`
-        /// compares the load balancer with others, `overlay` compares the tunnel with other
-        /// WireGuards, `control` measures the control plane on real clusters, `scale` the load of
-        /// many simulated nodes on real managers, `placement` the scheduler in memory, `runtime`
-        /// images and containers, `dns` the name server of a container, `http` the HTTP proxy, `mesh`
-        /// requests between services, `kernel` compares every path with the kernel's own, `change`
-        /// measures what one more task costs a node, `failover` standby copies and floating addresses,
-        /// `tokens` a list with a token, `footprint` what an idle node costs,
+        /// Name of the benchmark: `lb` compares the load balancer with others, `overlay` compares the
+        /// tunnel with other WireGuards, `control` measures the control plane on real clusters, `scale`
+        /// the load of many simulated nodes on real managers, `placement` the scheduler in memory,
+        /// `runtime` images and containers, `dns` the name server of a container, `http` the HTTP proxy,
+        /// `mesh` requests between services, `kernel` compares every path with the kernel's own,
+        /// `footprint` measures what an idle node costs,
         /// `databases` readiness checks and waiting connections, `nodes` many real daemons,
         /// `egress` traffic to the outside with a list of allowed names, and through an exit
         name: String,
         /// Run only this part: of `control` `services`, `failover`, `loss`, `writes` or `start`, of `lb`
-        /// `xdp`, `program`, `socket`, `choice`, `disruption`, `traffic`, `host`, `mesh` or `trouble`, of `overlay`
+        /// `xdp`, `host` or `trouble`, of `overlay`
         /// `throughput`, `links`, `latency`, `peers`, `nat` or `lines`, of `runtime` `pull`, `spread`, `start`,
         /// `bundle`, `run`, `memory`, `move`, `build`, `project`, `update` or `release`, of `mesh` `requests`, `releases` or `wake`, of `kernel`
-        /// `apps`, `nodes`, `rates` or `syns`, of `databases` `queries`, `switchover`, `wake` or `connect`.
+        /// `apps`, `nodes` or `rates`, of `databases` `queries`, `switchover`, `wake` or `connect`.
         /// For the benchmark `nodes`, the number of nodes: 4 to 200, by default 100
         part: Option<String>,
         /// Also write the results to this file. For `lb trouble`, `cargo run -p shoal-bench chart FILE`
@@ -203,11 +201,11 @@ enum Task {
         /// Of `kernel apps` or `kernel nodes`: only some of `vxlan`, `engine`, `default`, `trusted` and `earlier`
         #[arg(long, value_name = "SIDE,…")]
         sides: Option<String>,
-        /// Of `control start`, `kernel nodes`, `overlay disturbed`, `scale`, `change`, `databases` or `egress`: compare
+        /// Of `control start`, `kernel nodes`, `overlay disturbed`, `databases` or `egress`: compare
         /// with the last release, or with this commit or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
-        /// Of `change`, `footprint`, `databases`, `dns`, `egress`, `nodes`, `runtime`, `control start`, `lb trouble`,
+        /// Of `footprint`, `databases`, `dns`, `egress`, `nodes`, `runtime`, `control start`, `lb trouble`,
         /// `overlay nat`, `lines` or `disturbed`: measure this program instead of building one
         #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,

@@ -5,8 +5,8 @@ mod exits;
 
 use crate::{
     report::Row,
+    servers::{ACCEPT_PORT, TRANSFER_BYTES, TRANSFER_PORT, compare},
     traffic::{self, Turn, in_turn},
-    vip::{ACCEPT_PORT, TRANSFER_BYTES, TRANSFER_PORT, compare},
 };
 use anyhow::{Context as _, ensure};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};

@@ -10,7 +10,7 @@ mod sides;
 use crate::{
     congestion::use_cubic,
     report::{Aim, Row, middle},
-    vip::IPERF_PORT,
+    servers::IPERF_PORT,
 };
 use anyhow::{Context as _, ensure};
 use shoal_tests::{
@@ -46,8 +46,6 @@ enum Part {
     Nodes,
     /// Requests, connections and bytes on the paths of one node
     Rates,
-    /// SYNs that a million connections on each path have to repeat
-    Syns,
 }
 
 pub(crate) fn run(options: &Options, quick: bool) -> anyhow::Result<Vec<Row>> {
@@ -58,8 +56,6 @@ pub(crate) fn run(options: &Options, quick: bool) -> anyhow::Result<Vec<Row>> {
     );
     let is_wanted = |part| options.part.is_none_or(|wanted| wanted == part);
     let runs = if quick { 1 } else { 5 };
-    // Each part has its own cluster, since it leaves sockets in TIME-WAIT and changes settings.
-    let start = || Cluster::builder().nodes(2).clients(2).swarm().start();
     let mut rows = Vec::new();
     if is_wanted(Part::Apps) {
         rows.extend(comparison::rows(apps::workloads(), options, runs)?);
@@ -67,18 +63,8 @@ pub(crate) fn run(options: &Options, quick: bool) -> anyhow::Result<Vec<Row>> {
     if is_wanted(Part::Nodes) {
         rows.extend(comparison::rows(nodes::workloads(), options, runs)?);
     }
-    if is_wanted(Part::Syns) {
-        let cluster = start()?;
-        let ours = Paths::on(&cluster)?;
-        let count = if quick { 30_000 } else { 1_000_000 };
-        for (name, path) in ours.tracked() {
-            let what = format!("{name}: repeated SYNs of {count} connections");
-            let ours = (path.repeated_syns(count)? as f64).into();
-            rows.push(Row { what, unit: "", ours, aim: Aim::AtMost(0.0) });
-        }
-    }
     if is_wanted(Part::Rates) {
-        let cluster = start()?;
+        let cluster = Cluster::builder().nodes(2).clients(2).swarm().start()?;
         rows.extend(rates(&cluster, &Paths::on(&cluster)?, runs)?);
     }
     Ok(rows)

@@ -6,7 +6,6 @@ mod control;
 mod databases;
 mod dns;
 mod egress;
-mod failover;
 mod footprint;
 mod http;
 mod kernel;
@@ -17,9 +16,8 @@ mod overlay;
 mod placement;
 mod runtime;
 mod scale;
-mod tokens;
+mod servers;
 mod traffic;
-mod vip;
 
 use anyhow::{bail, ensure};
 use clap::{Parser, Subcommand};
@@ -30,6 +28,9 @@ use std::{
     process::ExitCode,
     time::Duration,
 };
+
+/// The share of its speed that a build may lose against the earlier program.
+const TOLERATED_LOSS: f64 = 0.1;
 
 /// Measure Shoal on this machine.
 #[derive(Parser)]
@@ -52,9 +53,6 @@ struct Options {
 
 #[derive(Subcommand)]
 enum Bench {
-    /// TCP throughput and connections per second through a VIP, compared with the task's own
-    /// address
-    Vip,
     /// The control plane on real clusters, compared with Docker Swarm and etcd (directory:
     /// SHOAL_PEERS)
     Control {
@@ -75,11 +73,6 @@ enum Bench {
     },
     /// Connections and throughput to the outside with 1,000 allowed names, compared with no policy, and through an exit
     Egress,
-    /// Standby copies and floating addresses (directory: SHOAL_POSTGRES)
-    Failover {
-        /// Run only this part
-        part: Option<failover::Part>,
-    },
     /// Memory, CPU time, disk writes and traffic of idle nodes, compared with Docker Swarm
     /// (directory: SHOAL_DOCKERD)
     Footprint,
@@ -94,7 +87,7 @@ enum Bench {
     },
     /// Every path, compared with a bridge, plain VXLAN, DNAT and masquerade
     Kernel(kernel::Options),
-    /// The load balancer per packet, connection and update, compared with peers in the same run
+    /// The load balancer per packet, at published ports and with replicas in trouble, compared with peers in the same run
     Lb {
         /// Run only this part
         part: Option<lb::Part>,
@@ -148,10 +141,6 @@ enum Bench {
         #[arg(long)]
         managers: Option<usize>,
     },
-    /// What one more task costs a node that knows 5,000 services, compared with 50
-    Change,
-    /// A list of services with a token, compared with a certificate
-    Tokens,
     /// The scheduler's placement in memory
     Placement,
     /// Place tasks once and print the results; runs as a separate process to measure its memory
@@ -160,7 +149,7 @@ enum Bench {
     /// Accept connections and close them; runs in the container
     #[command(hide = true)]
     Accept { port: u16 },
-    /// Connect to each address in turn; print connections per second and the duration of connect()
+    /// Connect to each address in turn; print connections per second
     #[command(hide = true)]
     Connect { seconds: u64, to: Vec<SocketAddr> },
     /// Answer each request of this many bytes with one byte
@@ -230,12 +219,10 @@ fn run(options: Options) -> anyhow::Result<()> {
     let mut failed_steps = Vec::new();
     let mut overload = None;
     let rows = match options.bench {
-        Bench::Vip => vip::run(options.quick)?,
         Bench::Control { part } => control::run(part, options.quick)?,
         Bench::Databases { part } => databases::run(part, options.quick)?,
         Bench::Dns { part } => dns::run(part, options.quick)?,
         Bench::Egress => egress::run(options.quick)?,
-        Bench::Failover { part } => failover::run(part, options.quick)?,
         Bench::Footprint => footprint::run(options.quick)?,
         Bench::Http => http::run(options.quick)?,
         Bench::HttpProxy { config } if http::serve(&config) == ExitCode::SUCCESS => return Ok(()),
@@ -273,18 +260,8 @@ fn run(options: Options) -> anyhow::Result<()> {
             let given = |given: Option<usize>, default| given.unwrap_or(default);
             let size =
                 scale::Size { nodes: given(nodes, size.nodes), tasks: given(tasks, size.tasks) };
-            match earlier_program() {
-                Some(earlier) => {
-                    scale::earlier::compare(&earlier, size, managers.unwrap_or(3), options.quick)?
-                }
-                None => scale::run(size, managers)?,
-            }
+            scale::run(size, managers)?
         }
-        Bench::Change => match earlier_program() {
-            Some(earlier) => scale::change::compare(&earlier, options.quick)?,
-            None => scale::change::run(options.quick)?,
-        },
-        Bench::Tokens => tokens::run(options.quick)?,
         Bench::Placement => placement::rows(options.quick)?,
         Bench::Place { nodes, services, tasks, sites } => {
             return placement::place(nodes, services, tasks, sites);
@@ -319,18 +296,5 @@ fn run(options: Options) -> anyhow::Result<()> {
     match rows.iter().filter(|row| !row.holds()).count() {
         missed if options.check && missed > 0 => bail!("{missed} of {} aims missed", rows.len()),
         _ => Ok(()),
-    }
-}
-
-/// The aim for a ratio to the earlier program. Gains are measured against 0.3.0. Later releases have
-/// them already, so against those the aim is to lose at most a tenth.
-fn aim_against_earlier(gain: f64) -> f64 {
-    const TOLERANCE: f64 = 0.1;
-    if earlier_program().is_some_and(|program| shoal_tests::is_release_0_3(&program)) {
-        gain
-    } else if gain > 1.0 {
-        1.0 - TOLERANCE
-    } else {
-        1.0 + TOLERANCE
     }
 }

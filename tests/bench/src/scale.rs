@@ -1,8 +1,6 @@
 //! Load of many nodes and tasks on real managers. Each manager is a real daemon with a real disk on
 //! its own host. `shoal-agents` simulates the nodes on another host.
 
-pub(crate) mod change;
-pub(crate) mod earlier;
 mod load;
 mod process;
 
@@ -15,7 +13,6 @@ use shoal_tests::{
 };
 use std::{
     net::SocketAddr,
-    path::Path,
     thread,
     time::{Duration, Instant},
 };
@@ -82,7 +79,7 @@ pub(crate) fn run(size: Size, managers: Option<usize>) -> anyhow::Result<Vec<Row
 }
 
 fn of(size: Size, managers: usize) -> anyhow::Result<Vec<Row>> {
-    let cluster = form(&shoal()?, managers, size)?;
+    let cluster = form(managers, size)?;
     let mut rows = Rows { rows: Vec::new(), size, managers };
     let leader = 0;
     let idle = Usage::of(&cluster, leader)?;
@@ -175,18 +172,14 @@ impl Rows {
     }
 }
 
-/// Starts daemons of this program, and a host for the simulated nodes.
-fn hosts(program: &Path, daemons: usize) -> anyhow::Result<Cluster> {
-    let cluster = Cluster::builder().nodes(daemons).clients(1).without_daemons().start()?;
-    cluster.nodes().iter().try_for_each(|node| node.start_daemon_of(program))?;
-    Ok(cluster)
-}
-
 /// Starts managers that run no tasks. The first one is the leader.
-fn form(program: &Path, managers: usize, size: Size) -> anyhow::Result<Cluster> {
+fn form(managers: usize, size: Size) -> anyhow::Result<Cluster> {
     // A daemon starts one thread for each CPU it may use.
     keep_to_managers_processors(std::process::id())?;
-    let cluster = hosts(program, managers)?;
+    // The client is the host of the simulated nodes.
+    let cluster = Cluster::builder().nodes(managers).clients(1).without_daemons().start()?;
+    let program = shoal()?;
+    cluster.nodes().iter().try_for_each(|node| node.start_daemon_of(&program))?;
     let first = cluster.node(0);
     let addr = first.addr().to_string();
     // The first subnet is for the routing mesh, which needs an address for every node.

@@ -8,27 +8,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Results of a client that connects repeatedly.
-pub(crate) struct Connections {
-    /// Connections per second.
-    pub(crate) rate: f64,
-    /// Median and 99th percentile of `connect()`, µs.
-    pub(crate) median: f64,
-    pub(crate) high: f64,
-}
-
-impl Connections {
-    /// Parses a line printed by `shoal-bench connect`.
-    pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
-        let figures: Vec<f64> =
-            text.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
-        match figures[..] {
-            [rate, median, high] => Ok(Self { rate, median, high }),
-            _ => bail!("shoal-bench printed {text:?}"),
-        }
-    }
-}
-
 /// What a target gets when it is its turn.
 #[derive(Clone, Copy, clap::Args)]
 pub(crate) struct Turn {
@@ -57,22 +36,15 @@ pub(crate) fn accept(port: u16) -> anyhow::Result<()> {
 }
 
 /// Connects to each address in turn and waits for the server to close. Prints a line for each
-/// address: the connections per second with this address alone, and the median and the 99th
-/// percentile of `connect()`, µs.
+/// address: the connections per second with this address alone.
 pub(crate) fn connect(seconds: u64, to: &[SocketAddr]) -> anyhow::Result<()> {
-    let mut times = vec![vec![]; to.len()];
-    let spent = in_turn(seconds, to.len(), Turn { calls: 1, pause: 0 }, |index| {
+    let rates = in_turn(seconds, to.len(), Turn::of(1), |index| {
         let to = to[index];
-        let count = times[index].len();
-        let call_start = Instant::now();
-        let stream = TcpStream::connect(to).with_context(|| format!("after {count}: {to}"))?;
-        times[index].push(call_start.elapsed().as_secs_f64() * 1e6);
-        wait_for_close(stream).with_context(|| format!("after {count}: {to}"))
+        let stream = TcpStream::connect(to).with_context(|| to.to_string())?;
+        wait_for_close(stream).with_context(|| to.to_string())
     })?;
-    for (mut times, rate) in times.into_iter().zip(spent) {
-        times.sort_by(f64::total_cmp);
-        let at = |part: usize| times.get(times.len() * part / 100).copied().unwrap_or(f64::NAN);
-        println!("{rate} {} {}", at(50), at(99));
+    for rate in rates {
+        println!("{rate}");
     }
     Ok(())
 }

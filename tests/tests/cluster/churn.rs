@@ -1,4 +1,4 @@
-//! Many short connections on every path. `cargo xtask bench kernel syns` makes a million on each.
+//! Many short connections on every path.
 
 use shoal_common::effort::short_or_long;
 use shoal_tests::{Churn, Cluster, Paths};

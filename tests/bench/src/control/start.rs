@@ -2,7 +2,7 @@
 //! and the kernel's work for them, such as the eBPF verifier.
 
 use crate::{
-    aim_against_earlier, earlier_program,
+    TOLERATED_LOSS, earlier_program,
     report::{Aim, Row, median},
     usage::counter,
 };
@@ -35,7 +35,7 @@ pub(super) fn rows(runs: usize) -> anyhow::Result<Vec<Row>> {
         let aim = if earlier.is_empty() {
             Aim::Shown { peer: None }
         } else {
-            Aim::RatioAtMost { peer: median_of(&earlier)?, most: aim_against_earlier(0.5) }
+            Aim::RatioAtMost { peer: median_of(&earlier)?, most: 1.0 + TOLERATED_LOSS }
         };
         let what = format!("CPU time of a worker: {stage}");
         rows.push(Row { what, unit: "ms", ours: median_of(&ours)?, aim });

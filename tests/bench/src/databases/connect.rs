@@ -2,7 +2,7 @@
 
 use crate::{
     report::{Aim, Row, median},
-    vip::{IMAGE, connections, image},
+    servers::{IMAGE, connections, image},
 };
 use shoal_tests::{Cluster, RunningTask, patiently, shoal, wait_for};
 use std::{net::Ipv4Addr, path::Path};
@@ -32,7 +32,7 @@ impl Side {
     }
 
     fn rate(&self) -> anyhow::Result<f64> {
-        Ok(connections(&self.cluster, &self.client, [self.vip; 2], 1)?[0].rate)
+        connections(&self.cluster, &self.client, self.vip)
     }
 }
 

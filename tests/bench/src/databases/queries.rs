@@ -1,7 +1,7 @@
 //! pgbench's prepared selects. The CPU time is the whole machine's, including client and server.
 
 use super::haproxy::{self, CHECKED, Client};
-use crate::{kernel::counters::with_cpu_seconds, report::Row, vip::compare};
+use crate::{kernel::counters::with_cpu_seconds, report::Row, servers::compare};
 use anyhow::Context as _;
 use shoal_tests::{Outcome, Postgres, patiently, wait_for};
 use std::{env, net::Ipv4Addr, path::PathBuf};

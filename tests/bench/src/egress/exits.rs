@@ -4,7 +4,7 @@ use super::{Servers, both_namespaces, connections, throughput};
 use crate::{
     earlier_program,
     report::{Aim, Row, median},
-    vip::{ACCEPT_PORT, compare},
+    servers::{ACCEPT_PORT, compare},
 };
 use anyhow::{Context as _, ensure};
 use shoal_tests::{

@@ -45,7 +45,7 @@ pub(super) fn workloads() -> Vec<Workload> {
         units: ["Gbit/s", "µs/Gbit"],
         serve: serve_iperf,
         needs_rate: true,
-        aims: vec![(Kind::Earlier, Least::Ratio(crate::aim_against_earlier(1.1)))],
+        aims: vec![(Kind::Earlier, Least::Ratio(1.0 - crate::TOLERATED_LOSS))],
         ..workload("bytes", false, Box::new(bytes))
     });
     all

@@ -4,7 +4,7 @@
 use crate::{
     congestion::use_cubic,
     report::{Aim, Row, middle},
-    vip::{ACCEPT_PORT, TRANSFER_BYTES, TRANSFER_PORT},
+    servers::{ACCEPT_PORT, TRANSFER_BYTES, TRANSFER_PORT},
 };
 use anyhow::{Context as _, ensure};
 use shoal_tests::{
@@ -37,9 +37,7 @@ impl Place<'_> {
         };
         let servers: String = servers.iter().map(|server| format!(" {server}:{port}")).collect();
         let printed = Outcome::of(&mut self.bench(&(client + &servers))?)?.ok()?;
-        let rate =
-            |line: &str| Ok(line.split(' ').next().context("no rate")?.parse::<f64>()? * factor);
-        printed.lines().map(rate).collect()
+        printed.lines().map(|line| Ok(line.parse::<f64>()? * factor)).collect()
     }
 }
 

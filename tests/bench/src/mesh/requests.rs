@@ -7,8 +7,8 @@ mod task;
 use crate::{
     control::{directory, until},
     report::{Aim, Row, middle},
+    servers::image_with,
     usage::Threads,
-    vip::image_with,
 };
 use anyhow::{Context as _, ensure};
 pub(crate) use caller::call;
@@ -111,7 +111,7 @@ struct Ground<'a> {
 impl Ground<'_> {
     fn new(cluster: &Cluster) -> anyhow::Result<Ground<'_>> {
         let haproxy = directory()?.join("usr/sbin/haproxy");
-        cluster.load_image(&image_with(IMAGE, &haproxy, "true")?)?;
+        cluster.load_image(&image_with(IMAGE, &[&haproxy], "true")?)?;
         let docker = |args: &[&str]| cluster.node(0).docker(args)?.ok();
         docker(&["network", "create", "-d", "overlay", "bench"])?;
         let create = |name: &str, replicas: usize, script: String| {

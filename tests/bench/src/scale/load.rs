@@ -44,7 +44,7 @@ impl Load {
 }
 
 /// Waits until few enough of the requested tasks are still starting.
-pub(super) fn make_room(agents: &Agents, requested: usize) -> anyhow::Result<()> {
+fn make_room(agents: &Agents, requested: usize) -> anyhow::Result<()> {
     let room = || match (requested as u64).saturating_sub(agents.progress().running) {
         waiting if waiting <= MAX_PENDING_TASKS => Ok(()),
         waiting => bail!("{waiting} of {requested} do not run"),
@@ -53,7 +53,7 @@ pub(super) fn make_room(agents: &Agents, requested: usize) -> anyhow::Result<()>
 }
 
 /// Creates the overlay with this number. The subnets follow the routing mesh's.
-pub(super) fn network(cluster: &Cluster, number: usize) -> anyhow::Result<()> {
+fn network(cluster: &Cluster, number: usize) -> anyhow::Result<()> {
     let subnet = format!("10.{}.{}.0/24", 1 + number / 256, number % 256);
     let spec = json!({
         "Name": format!("net{number}"), "Driver": "overlay",

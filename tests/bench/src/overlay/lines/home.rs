@@ -10,7 +10,7 @@ use crate::{
         tunnel::{Carrier, Tunnel},
         wire::Wire,
     },
-    vip::image_with,
+    servers::image_with,
 };
 use anyhow::{Context as _, ensure};
 use shoal_tests::{
@@ -86,7 +86,7 @@ impl<'a> Home<'a> {
         }
         cluster.form_swarm(2)?;
         cluster.load_image(&web_image()?)?;
-        cluster.load_image(&image_with(IMAGE, Path::new("/usr/bin/iperf3"), "true")?)?;
+        cluster.load_image(&image_with(IMAGE, &[Path::new("/usr/bin/iperf3")], "true")?)?;
         let manager = cluster.node(MANAGER);
         let create = format!("shoal service create -d --stop-grace-period 1s {}", cubic::OPTION);
         let at_home = format!("{create} --constraint node.role==worker");
