@@ -250,7 +250,7 @@ impl Arrival {
         let certificates = self.worker.view().snapshot.certificates.clone();
         // Without a challenge of the cluster's, a task behind a router may be proving the name.
         if offers(ACME_PROTOCOL)
-            && let Some(config) = certificates.challenge(name)
+            && let Some(config) = certificates.challenge(&hello)
         {
             handshake(accepted, &received[taken..], stream, config).await?.shutdown().await?;
             return Ok(None);
@@ -262,9 +262,9 @@ impl Arrival {
                 let wire = Wire::new(Box::new(stream), received.into());
                 return Ok(Some((Kind::Tcp(pool, is_postgres), wire)));
             }
-            Some(verdict) => (certificates.for_tcp(needs_tls13, hello.alpn()), verdict.pool),
+            Some(verdict) => (certificates.for_tcp(needs_tls13, &hello), verdict.pool),
             None if is_postgres => return Ok(None),
-            None => (certificates.for_http(needs_tls13), None),
+            None => (certificates.for_http(needs_tls13, &hello), None),
         };
         drop(certificates);
         let stream = handshake(accepted, &received[taken..], stream, config).await?;

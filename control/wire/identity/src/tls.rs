@@ -35,7 +35,7 @@ pub(crate) const RAFT_ALPN: &[u8] = b"shoal-managers";
 
 /// Settings of a manager's server.
 pub fn server_config(node: &NodeCertificate) -> Result<Arc<ServerConfig>, IdentityError> {
-    let provider = Arc::new(shoal_common::tls::provider());
+    let provider = Arc::new(shoal_common::tls::provider_for_nodes());
     let verifier = NodesOnly::new(node, provider.clone())?;
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
@@ -89,7 +89,7 @@ fn servers(
     node_id: Option<String>,
     workers: bool,
 ) -> Result<Arc<ClientConfig>, IdentityError> {
-    let provider = Arc::new(shoal_common::tls::provider());
+    let provider = Arc::new(shoal_common::tls::provider_for_nodes());
     let verifier = ManagersOnly {
         roots: anchors(trust, store)?,
         cluster_id: node.map(|n| n.identity().cluster_id.clone()),
@@ -103,7 +103,7 @@ fn servers(
 /// Settings that accept any server. Only for requesting the root certificate, which is used only if
 /// its digest is right.
 pub(crate) fn unverified_client_config() -> Result<Arc<ClientConfig>, IdentityError> {
-    let provider = Arc::new(shoal_common::tls::provider());
+    let provider = Arc::new(shoal_common::tls::provider_for_nodes());
     client(provider.clone(), Arc::new(AnyServer { provider }), None)
 }
 

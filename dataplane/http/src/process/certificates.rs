@@ -7,6 +7,7 @@ use rustls::{
     server::{ClientHello, NoServerSessionStorage, ProducesTickets, ResolvesServerCert},
     sign::{CertifiedKey, SingleCertAndKey},
 };
+use shoal_common::tls::ServerConfigs;
 use shoal_routes::{Entries, Entry, KeyedChain};
 use std::{
     collections::{BTreeMap, HashMap},
@@ -22,32 +23,30 @@ pub(super) type Unusable = Box<dyn Error + Send + Sync>;
 
 pub(crate) struct Certificates {
     /// The second one has only TLS 1.3.
-    http: [Arc<ServerConfig>; 2],
+    http: [ServerConfigs; 2],
     challenges: HashMap<String, Arc<CertifiedKey>>,
     answers: HashMap<String, Bytes>,
 }
 
 impl Certificates {
-    pub(crate) fn for_http(&self, needs_tls13: bool) -> Arc<ServerConfig> {
-        self.http[usize::from(needs_tls13)].clone()
+    pub(crate) fn for_http(&self, needs_tls13: bool, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
+        self.http[usize::from(needs_tls13)].for_client(hello)
     }
 
     /// The proxy cannot know what the task speaks, so it agrees to the client's first protocol. But
     /// a task that serves the web without TLS seldom speaks HTTP/2.
-    pub(crate) fn for_tcp<'a>(
-        &self,
-        needs_tls13: bool,
-        offered: Option<impl Iterator<Item = &'a [u8]>>,
-    ) -> Arc<ServerConfig> {
-        let offered = offered.into_iter().flatten().filter(|protocol| *protocol != ACME_PROTOCOL);
-        let mut config = ServerConfig::clone(&self.http[usize::from(needs_tls13)]);
+    pub(crate) fn for_tcp(&self, needs_tls13: bool, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
+        let offered =
+            hello.alpn().into_iter().flatten().filter(|protocol| *protocol != ACME_PROTOCOL);
+        let mut config = ServerConfig::clone(&self.for_http(needs_tls13, hello));
         config.alpn_protocols =
             offered.min_by_key(|p| *p == b"h2").map(Vec::from).into_iter().collect();
         Arc::new(config)
     }
 
-    pub(crate) fn challenge(&self, name: &str) -> Option<Arc<ServerConfig>> {
-        let mut config = ServerConfig::clone(&self.http[0]);
+    pub(crate) fn challenge(&self, hello: &ClientHello<'_>) -> Option<Arc<ServerConfig>> {
+        let name = hello.server_name()?;
+        let mut config = ServerConfig::clone(&self.for_http(false, hello));
         config.cert_resolver = Arc::new(SingleCertAndKey::from(self.challenges.get(name)?.clone()));
         config.alpn_protocols = vec![ACME_PROTOCOL.into()];
         config.send_tls13_tickets = 0;
@@ -79,7 +78,7 @@ impl ResolvesServerCert for ByName {
 
 /// What stays from one set of certificates to the next.
 pub(super) struct Keyring {
-    provider: Arc<CryptoProvider>,
+    provider: CryptoProvider,
     tickets: Arc<dyn ProducesTickets>,
     default: Arc<CertifiedKey>,
     /// By the keys of their entries. `None` is of no use.
@@ -88,7 +87,7 @@ pub(super) struct Keyring {
 
 impl Keyring {
     pub(super) fn new() -> Result<Keyring, Unusable> {
-        let provider = Arc::new(super::ciphers::provider());
+        let provider = super::ciphers::provider();
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut parameters = rcgen::CertificateParams::new(["default.invalid".to_owned()])?;
         parameters.distinguished_name.push(rcgen::DnType::CommonName, "Shoal default certificate");
@@ -136,18 +135,20 @@ impl Keyring {
         }
         let by_name = Arc::new(ByName { ranked, default });
         let http = [rustls::DEFAULT_VERSIONS, &[&rustls::version::TLS13]].map(|versions| {
-            let mut http = ServerConfig::builder_with_provider(self.provider.clone())
-                .with_protocol_versions(versions)
-                .expect("ring has ciphers for them")
-                .with_no_client_auth()
-                .with_cert_resolver(by_name.clone());
-            http.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];
-            // Clients keep their own sessions, so that the proxy needs neither memory nor a lock for them.
-            http.session_storage = Arc::new(NoServerSessionStorage {});
-            http.ticketer = self.tickets.clone();
-            http.ignore_client_order = true;
-            http.send_tls13_tickets = 1;
-            Arc::new(http)
+            let configs = ServerConfigs::build(&self.provider, |provider| {
+                let mut http = ServerConfig::builder_with_provider(provider)
+                    .with_protocol_versions(versions)?
+                    .with_no_client_auth()
+                    .with_cert_resolver(by_name.clone());
+                http.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];
+                // Clients keep their own sessions, so that the proxy needs neither memory nor a lock for them.
+                http.session_storage = Arc::new(NoServerSessionStorage {});
+                http.ticketer = self.tickets.clone();
+                http.ignore_client_order = true;
+                http.send_tls13_tickets = 1;
+                Ok::<_, rustls::Error>(http)
+            });
+            configs.expect("ring has ciphers for these versions")
         });
         Certificates { http, challenges, answers }
     }

@@ -195,7 +195,17 @@ pub(crate) async fn tls_of(
     name: &str,
     protocol: &str,
 ) -> std::io::Result<TlsStream<TcpStream>> {
-    let provider = Arc::new(shoal_common::tls::provider());
+    tls_with(shoal_common::tls::provider(), version, stream, name, protocol).await
+}
+
+pub(crate) async fn tls_with(
+    provider: rustls::crypto::CryptoProvider,
+    version: &'static SupportedProtocolVersion,
+    stream: TcpStream,
+    name: &str,
+    protocol: &str,
+) -> std::io::Result<TlsStream<TcpStream>> {
+    let provider = Arc::new(provider);
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let builder = builder.with_protocol_versions(&[version]).unwrap().dangerous();
     let builder = builder.with_custom_certificate_verifier(Arc::new(AnyServer { provider }));

@@ -10,6 +10,7 @@ mod fixture;
 mod fronts;
 mod grpc;
 mod kept;
+mod key_exchange;
 mod life;
 mod logins;
 mod middlewares;

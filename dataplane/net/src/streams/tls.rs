@@ -19,7 +19,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 const PROTOCOL: &[u8] = b"shoal-relay/1";
 
 pub(super) async fn connect(stream: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
-    let provider = shoal_common::tls::provider();
+    let provider = shoal_common::tls::provider_for_nodes();
     let verifier = AnyCertificate(provider.signature_verification_algorithms);
     let mut config = ClientConfig::builder_with_provider(provider.into())
         .with_protocol_versions(&[&TLS13])
@@ -44,12 +44,13 @@ fn acceptor() -> io::Result<TlsAcceptor> {
     let own =
         rcgen::generate_simple_self_signed(["shoal-relay".to_owned()]).map_err(io::Error::other)?;
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-    let mut config = ServerConfig::builder_with_provider(shoal_common::tls::provider().into())
-        .with_protocol_versions(&[&TLS13])
-        .map_err(io::Error::other)?
-        .with_no_client_auth()
-        .with_single_cert(vec![own.cert.der().clone()], key.into())
-        .map_err(io::Error::other)?;
+    let mut config =
+        ServerConfig::builder_with_provider(shoal_common::tls::provider_for_nodes().into())
+            .with_protocol_versions(&[&TLS13])
+            .map_err(io::Error::other)?
+            .with_no_client_auth()
+            .with_single_cert(vec![own.cert.der().clone()], key.into())
+            .map_err(io::Error::other)?;
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config).into())
@@ -90,5 +91,22 @@ impl ServerCertVerifier for AnyCertificate {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustls::{HandshakeKind, NamedGroup};
+
+    #[tokio::test]
+    async fn nodes_agree_on_x25519_in_one_round_trip() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let accepted = listener.accept().await.unwrap().0;
+        let (client, _server) = tokio::try_join!(connect(stream), accept(accepted)).unwrap();
+        let connection = client.get_ref().1;
+        assert_eq!(connection.negotiated_key_exchange_group().unwrap().name(), NamedGroup::X25519);
+        assert_eq!(connection.handshake_kind(), Some(HandshakeKind::Full));
     }
 }

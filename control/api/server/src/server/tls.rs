@@ -3,10 +3,11 @@
 use parking_lot::{Mutex, MutexGuard};
 use rustls::{
     RootCertStore, ServerConfig,
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
-    server::WebPkiClientVerifier,
+    server::{Acceptor, WebPkiClientVerifier},
 };
-use shoal_common::spawn_blocking;
+use shoal_common::{spawn_blocking, tls::ServerConfigs};
 use shoal_model::{Timestamp, access::EXPIRY_NOTICE};
 use std::{
     fmt::{self, Display},
@@ -16,7 +17,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
 /// Protocols in the order of preference. Clients that do not ask get HTTP/1.1.
@@ -53,7 +54,7 @@ impl fmt::Debug for ServerTls {
 struct Current {
     versions: [Version; 3],
     /// The second one lets clients in without a certificate.
-    configs: [Arc<ServerConfig>; 2],
+    configs: [ServerConfigs; 2],
     /// When the certificate in use expires.
     end: Option<Timestamp>,
 }
@@ -96,9 +97,9 @@ impl ServerTls {
     }
 
     /// The settings for a new connection.
-    fn config(&self) -> Arc<ServerConfig> {
+    fn config(&self) -> ServerConfigs {
         let takes_tokens = self.takes_tokens.get().is_some_and(|is_wanted| is_wanted());
-        Arc::clone(&self.refreshed().configs[usize::from(takes_tokens)])
+        self.refreshed().configs[usize::from(takes_tokens)].clone()
     }
 
     /// While changed files are unusable, as between the replacement of the certificate and that of
@@ -129,8 +130,10 @@ impl ServerTls {
         connection: S,
     ) -> io::Result<(TlsStream<S>, Option<ClientCertificates>)> {
         // Disks may be slow.
-        let config = spawn_blocking(move || self.config()).await?;
-        let stream = TlsAcceptor::from(config).accept(connection).await?;
+        let configs = spawn_blocking(move || self.config()).await?;
+        let start = LazyConfigAcceptor::new(Acceptor::default(), connection).await?;
+        let config = configs.for_client(&start.client_hello());
+        let stream = start.into_stream(config).await?;
         let certificates = stream.get_ref().1.peer_certificates();
         let certificates = certificates.map(|all| Arc::new(all.to_vec()));
         Ok((stream, certificates))
@@ -151,12 +154,15 @@ impl TlsFiles {
         Some(Timestamp(leaf.validity().not_after.timestamp().saturating_mul(1_000_000_000)))
     }
 
-    fn read_both(&self) -> io::Result<[Arc<ServerConfig>; 2]> {
-        Ok([self.read(false)?, self.read(true)?])
+    fn read_both(&self) -> io::Result<[ServerConfigs; 2]> {
+        let provider = shoal_common::tls::provider();
+        let read = |takes_tokens| {
+            ServerConfigs::build(&provider, |provider| self.read(provider, takes_tokens))
+        };
+        Ok([read(false)?, read(true)?])
     }
 
-    fn read(&self, takes_tokens: bool) -> io::Result<Arc<ServerConfig>> {
-        let provider = Arc::new(shoal_common::tls::provider());
+    fn read(&self, provider: Arc<CryptoProvider>, takes_tokens: bool) -> io::Result<ServerConfig> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?;
@@ -179,7 +185,7 @@ impl TlsFiles {
             .with_single_cert(certificates(&self.certificate)?, key)
             .map_err(|e| in_file(&self.certificate, e))?;
         config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-        Ok(Arc::new(config))
+        Ok(config)
     }
 }
 

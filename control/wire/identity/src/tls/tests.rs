@@ -6,12 +6,14 @@ use super::{
 };
 use crate::{NODE_VALIDITY, NodeCertificate, NodeKey, RootCa, Trust};
 use rustls::{
+    HandshakeKind, NamedGroup,
     client::danger::ServerCertVerifier,
     pki_types::{ServerName, UnixTime},
     server::danger::ClientCertVerifier,
 };
 use shoal_model::{Role, Timestamp};
 use std::{sync::Arc, time::Duration};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 const BEGIN: Timestamp = Timestamp(1_800_000_000_000_000_000);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -65,6 +67,24 @@ fn peer_verdict(
         Ok(_) => "ok".to_owned(),
         Err(error) => format!("{error:?}"),
     }
+}
+
+#[tokio::test]
+async fn nodes_agree_on_x25519_in_one_round_trip() {
+    let now = i64::try_from(UnixTime::now().as_secs()).unwrap();
+    let now = Timestamp(now * 1_000_000_000);
+    let ca = RootCa::create(now).unwrap();
+    let [manager, worker] = [Role::Manager, Role::Worker].map(|role| node(&ca, role, "c", now));
+    let trust: Trust = ca.certificate().clone().into();
+    let connector = TlsConnector::from(super::client_config(&trust, Some(&worker)).unwrap());
+    let acceptor = TlsAcceptor::from(super::server_config(&manager).unwrap());
+    let (near, far) = tokio::io::duplex(65_536);
+    let name = ServerName::try_from("ignored").unwrap();
+    let (client, _server) =
+        tokio::try_join!(connector.connect(name, near), acceptor.accept(far)).unwrap();
+    let connection = client.get_ref().1;
+    assert_eq!(connection.negotiated_key_exchange_group().unwrap().name(), NamedGroup::X25519);
+    assert_eq!(connection.handshake_kind(), Some(HandshakeKind::Full));
 }
 
 #[test]

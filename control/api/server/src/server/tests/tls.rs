@@ -60,9 +60,19 @@ impl TlsServer {
         identity: Option<&Authority>,
         protocol: &[u8],
     ) -> io::Result<TlsStream<TcpStream>> {
+        self.connect_with(shoal_common::tls::provider(), authority, identity, protocol).await
+    }
+
+    async fn connect_with(
+        &self,
+        provider: rustls::crypto::CryptoProvider,
+        authority: &Authority,
+        identity: Option<&Authority>,
+        protocol: &[u8],
+    ) -> io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         roots.add(authority.der().clone()).unwrap();
-        let builder = ClientConfig::builder_with_provider(Arc::new(shoal_common::tls::provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots);
@@ -109,6 +119,28 @@ async fn only_clients_with_a_certificate_of_the_authority_are_answered() {
     assert!(server.ask(&own, Some(&other)).await.is_err());
     assert!(server.ask(&own, None).await.is_err());
     assert!(server.ask(&other, Some(&own)).await.is_err(), "the client does not trust the server");
+}
+
+#[tokio::test]
+async fn a_handshake_takes_the_client_s_first_group_and_one_round_trip() {
+    use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    let own = authority();
+    let server = TlsServer::start(&own).await;
+    for groups in [
+        shoal_common::tls::provider().kx_groups,
+        vec![X25519, SECP256R1, SECP384R1],
+        vec![SECP256R1, SECP384R1],
+        vec![SECP384R1, X25519],
+        vec![SECP384R1],
+    ] {
+        let first = groups[0].name();
+        let mut provider = shoal_common::tls::provider();
+        provider.kx_groups = groups;
+        let client = server.connect_with(provider, &own, Some(&own), b"h2").await.unwrap();
+        let connection = client.get_ref().1;
+        assert_eq!(connection.negotiated_key_exchange_group().unwrap().name(), first);
+        assert_eq!(connection.handshake_kind(), Some(rustls::HandshakeKind::Full));
+    }
 }
 
 #[tokio::test]
