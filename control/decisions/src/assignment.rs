@@ -17,7 +17,7 @@ use shoal_model::{
     TaskState, TaskStatus, TaskTimes, Timestamp, TrustedSubnets, attachments,
     checks::{GROUP_VIPS_OPTION, SECOND_VIPS_OPTION},
     docker,
-    exits::closed_to_old_nodes,
+    exits::labels_for_nodes,
     needs, node_options, stack_in,
 };
 use std::{
@@ -147,7 +147,7 @@ pub(crate) fn assigned_task(state: &State, task: &Task) -> AssignedTask {
             ..task.clone()
         },
         service_name: service_name(service, &task.name).to_owned(),
-        service_labels: closed_to_old_nodes(labels.into_iter().collect()).into_iter().collect(),
+        service_labels: labels_for_nodes(labels.into_iter().collect()).into_iter().collect(),
         service_removed: service.is_none(),
         networks: task
             .networks

@@ -5,7 +5,7 @@
 use crate::docker::ServiceSpec;
 use ipnetwork::IpNetwork;
 use serde::{Deserialize, Serialize};
-use shoal_labels::{ALLOW_TO, EGRESS_VIA, WATCH};
+use shoal_labels::EGRESS_VIA;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -17,7 +17,7 @@ use std::{
 pub const MAX_EXIT_PREFIXES: usize = 64;
 /// The option with a service's [`TableExit`]. It is no label.
 pub const EXIT_OPTION: &str = "exit";
-/// In the labels of an assigned task: the policy that [`closed_to_old_nodes`] has set aside.
+/// In the labels of an assigned task: see [`policy_set_aside`].
 const POLICY_ASIDE: &str = "exit-policy";
 /// The word before the prefixes.
 const FOR: &str = "for";
@@ -163,22 +163,17 @@ impl fmt::Display for Via {
     }
 }
 
-/// A service's labels as its tasks' nodes get them. A node of 0.6.0 knows no exits, and would send the
-/// traffic directly. It does enforce `allow-to`, so it gets an empty list, and the real policy travels
-/// under another name. That also holds if a node is downgraded and starts from its saved assignment.
-pub fn closed_to_old_nodes(mut labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
+/// A service's labels as its tasks' nodes get them: without one that [`policy_set_aside`] would take for
+/// the service's policy.
+pub fn labels_for_nodes(mut labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
     if labels.contains_key(EGRESS_VIA) {
-        let policy = [ALLOW_TO, WATCH].into_iter().filter_map(|name| labels.remove_entry(name));
-        let policy: serde_json::Map<_, _> =
-            policy.map(|(name, text)| (name, text.into())).collect();
-        labels.insert(POLICY_ASIDE.to_owned(), serde_json::Value::Object(policy).to_string());
-        labels.insert(ALLOW_TO.to_owned(), String::new());
+        labels.remove(POLICY_ASIDE);
     }
     labels
 }
 
-/// The policy labels that [`closed_to_old_nodes`] has set aside. `None` if it has not, or if they cannot be
-/// read. The labels then apply as they are.
+/// The policy labels of a service with an exit, as a 0.7.0 leader sends them beside an empty `allow-to`.
+/// `None` if there are none, or if they cannot be read. The labels then apply as they are.
 pub fn policy_set_aside(labels: &BTreeMap<String, String>) -> Option<BTreeMap<String, String>> {
     labels.get(EGRESS_VIA)?;
     serde_json::from_str(labels.get(POLICY_ASIDE)?).ok()
@@ -225,19 +220,11 @@ mod tests {
     }
 
     #[test]
-    fn an_old_node_reads_an_empty_allowlist_and_a_new_one_the_real_policy() {
-        let labels = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
-            pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect()
-        };
-        for policy in [&[][..], &[(ALLOW_TO, "a.example")], &[(WATCH, "egress"), (ALLOW_TO, "")]] {
-            let mut own = labels(policy);
-            assert_eq!(closed_to_old_nodes(own.clone()), own, "a service without an exit");
-            own.extend(labels(&[(EGRESS_VIA, "node2"), (POLICY_ASIDE, "{\"forged\":\"\"}")]));
-            let sent = closed_to_old_nodes(own);
-            assert_eq!((sent[ALLOW_TO].as_str(), sent.get(WATCH)), ("", None));
-            assert_eq!(policy_set_aside(&sent), Some(labels(policy)));
-        }
-        assert_eq!(policy_set_aside(&labels(&[(ALLOW_TO, ""), (POLICY_ASIDE, "{}")])), None);
+    fn a_users_label_cannot_replace_the_policy_of_a_service_with_an_exit() {
+        let labels = [(EGRESS_VIA, "node2"), (POLICY_ASIDE, "{}")];
+        let labels = BTreeMap::from(labels.map(|(name, text)| (name.to_owned(), text.to_owned())));
+        assert_eq!(policy_set_aside(&labels), Some(BTreeMap::new()));
+        assert_eq!(policy_set_aside(&labels_for_nodes(labels)), None);
     }
 
     proptest! {

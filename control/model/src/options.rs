@@ -390,6 +390,7 @@ impl ServiceOptions {
                 self.canary_mut().of = name.to_owned();
             }
             CANARY_WEIGHT => self.canary_mut().weight = parse_integer(CANARY_WEIGHT, value)?,
+            // A 0.7.0 leader sends the entries that are more than names apart.
             ALLOW_FROM | LIMITED => {
                 let refused = |allowed| refused(ALLOW_FROM, allowed);
                 // A policy that cannot be read allows less, not more.
@@ -542,13 +543,6 @@ pub fn node_options(spec: &docker::ServiceSpec, networks: &[&str]) -> BTreeMap<S
         Some(stack) => options.insert(STACK.to_owned(), stack.to_owned()),
         None => options.remove(STACK),
     };
-    // Entries that are more than names travel apart, as nodes of 0.6.0 expect them.
-    if let Some(policy) = options.get_mut(ALLOW_FROM).filter(|all| all.split(',').any(is_limited)) {
-        let (limited, names): (Vec<&str>, _) = policy.split(',').partition(|e| is_limited(e));
-        let limited = limited.join(",");
-        *policy = names.join(",");
-        options.insert(LIMITED.to_owned(), limited);
-    }
     let ports = spec.endpoint_spec.as_ref().and_then(|endpoint| endpoint.ports.as_deref());
     let named = ports.unwrap_or_default().iter().filter_map(|port| {
         let protocol = match protocol_number(port.protocol) {

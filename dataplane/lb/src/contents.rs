@@ -18,8 +18,8 @@ use shoal_maps::{
     CallerKey, EgressInterface, EgressInterfaceKey, Endpoint, FIRST_HOST_PORT, FROM_TASK,
     HOST_ROUTE, IngressTask, MAX_ALLOWED_PAIRS, MAX_BACKENDS, MAX_CALLERS, MAX_ENDPOINTS,
     MAX_HOST_PORTS, MAX_NODE_ADDRESSES, MAX_PORT_ENTRIES, MAX_PORT_TASKS, MAX_ROUTES, MAX_VIPS,
-    Masquerade, NodeConfig, OUTBOUND, OUTBOUND_WITH_EXIT, PortKey, PortTasks, PortTasksKey,
-    PublishedPort, SlotKey, Vip, backend_seal, id, port_address,
+    Masquerade, NodeConfig, OUTBOUND, PortKey, PortTasks, PortTasksKey, PublishedPort, SlotKey,
+    Vip, backend_seal, id, port_address,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -221,8 +221,7 @@ fn endpoint<'a>(
 pub(crate) fn set_veth(value: &mut Endpoint, local: &LocalVeth) {
     (value.ifindex, value.mac, value.host_mac) = (local.ifindex, local.mac, local.host_mac);
     let flag = |set: bool, flag: u32| if set { flag } else { 0 };
-    let outbound = if local.has_exit { OUTBOUND_WITH_EXIT } else { OUTBOUND };
-    value.flags = flag(local.outbound, outbound) | flag(local.host_route, HOST_ROUTE);
+    value.flags = flag(local.outbound, OUTBOUND) | flag(local.host_route, HOST_ROUTE);
 }
 
 /// Adds a VIP with its backends. The slots are in the order of the tasks' ids, so that equal states

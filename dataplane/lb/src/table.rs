@@ -161,8 +161,6 @@ pub struct LocalVeth {
     pub host_mac: [u8; 6],
     /// Whether packets from the endpoint's address may leave the cluster.
     pub outbound: bool,
-    /// Whether the container has an [exit](crate::ExitTable).
-    pub has_exit: bool,
     /// Whether the host has a route to the endpoint's address. Then both reach each other at their
     /// own addresses.
     pub host_route: bool,

@@ -36,9 +36,9 @@ pub const PROXY: u32 = 4;
 /// Flag in [`crate::Endpoint::flags`]: the HTTP proxies may open TCP connections to this address, although
 /// they are not on its network.
 pub const ROUTED: u32 = 8;
-/// In place of [`OUTBOUND`] for a task with an exit. After a downgrade, the programs of 0.6.0 run with these
-/// maps before their daemon has written its policies. They do not know this flag, so they let nothing out.
-pub const OUTBOUND_WITH_EXIT: u32 = 16;
+/// What 0.7.0 writes in place of [`OUTBOUND`] for a task with an exit. After an upgrade, the programs run
+/// with those entries until the daemon has written its first table.
+const OUTBOUND_WITH_EXIT: u32 = 16;
 /// Either of those flags.
 pub const ANY_OUTBOUND: u32 = OUTBOUND | OUTBOUND_WITH_EXIT;
 

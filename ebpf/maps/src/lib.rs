@@ -71,8 +71,8 @@ pub use egress::{
     ANY_OUTBOUND, ASK_FIREWALL, ASK_FIREWALL_EGRESS, EgressInterface, EgressInterfaceKey, GATEWAY,
     HAS_IPSEC, HOST_ROUTE, HOST_TASK, HOST_VETH_MACS, INTERNAL, IPSEC, LOCAL_ROUTE,
     LOOPBACK_IFINDEX, MAX_EGRESS_INTERFACES, MAX_ROUTES, MAX_SOURCES, Masquerade, NO_LINK_LOCAL,
-    OUTBOUND, OUTBOUND_WITH_EXIT, PROXY, ROUTED, is_masqueraded_by_address, source_key, stub_bit,
-    stub_index, subnet_id, substitute_address,
+    OUTBOUND, PROXY, ROUTED, is_masqueraded_by_address, source_key, stub_bit, stub_index,
+    subnet_id, substitute_address,
 };
 pub use event::{
     EVENT_BURST, EVENT_COST, EVENT_HEADERS, EVENTS_BYTES, EventAllowance, EventHeader, EventHook,

@@ -9,7 +9,7 @@ use crate::{
 use anyhow::ensure;
 use shoal_tests::{
     Access, Cluster, EchoServer, LbDrop, Outside, OverlayDrop, RunningTask, Segment, Sites,
-    address, earlier_program, echo, in_network_of, patiently, wait_for, web_image,
+    address, echo, in_network_of, patiently, wait_for, web_image,
 };
 use std::{
     collections::BTreeSet,
@@ -191,29 +191,4 @@ fn a_task_behind_nat_uses_the_routes_vpn_and_firewall_of_its_exit_and_a_vps_reac
     );
     let explained = sh(vps, "shoal service explain backup");
     assert!(explained.contains("its traffic to 192.168.1.0/24 leaves from node2"), "{explained}");
-}
-
-#[test]
-fn a_node_of_the_previous_release_lets_nothing_out_directly() {
-    let Some(earlier) = earlier_program("exits beside the previous release") else { return };
-    let cluster = Cluster::builder().nodes(2).clients(1).swarm().start().unwrap();
-    let outside = start_outside(&cluster);
-    cluster.expect_drops(LbDrop::NotAllowed);
-    let (manager, worker) = (cluster.node(0), cluster.node(1));
-    let mut scene = Scene::on(&cluster);
-    let options =
-        ["--stop-signal=KILL", "--constraint=node.role==worker", "--label=shoal.egress.via=node1"];
-    let task = scene.service("mail", 1, &options, &CALLER).remove(0);
-    wait_until(&task, "site2.example", true);
-
-    // The older daemon begins from its saved assignment, and no leader can tell it anything.
-    manager.kill_daemon().unwrap();
-    worker.upgrade_daemon(&earlier).unwrap();
-    wait_until(&task, &Outside::FORBIDDEN.to_string(), false);
-    manager.start_daemon().unwrap();
-    sh_until(manager, "shoal status", "it has tasks on node2, whose release has no exits");
-    assert!(!reaches(&task, "site3.example") && !reaches(&task, &Outside::site(3).to_string()));
-    worker.restart_daemon().unwrap();
-    wait_until(&task, "site4.example", true);
-    assert_eq!(clients(&outside), BTreeSet::from([manager.addr()]));
 }

@@ -162,14 +162,14 @@ fn a_policy_names_ports_methods_and_paths() {
 }
 
 #[test]
-fn nodes_of_earlier_versions_get_a_policy_that_they_can_read() {
+fn nodes_read_a_policy_whole_or_with_its_limited_entries_apart() {
     let labels = serde_json::json!({"Labels": {ALLOW_FROM: "web,admin:80 GET"}});
-    let sent = node_options(&serde_json::from_value(labels).unwrap(), &[]);
-    assert_eq!(sent[ALLOW_FROM], "web");
-    assert_eq!(
-        ServiceOptions::from_accepted_labels(&sent).policy().unwrap(),
-        ["web", "admin:80 GET"]
-    );
+    let whole = node_options(&serde_json::from_value(labels).unwrap(), &[]);
+    let apart = serde_json::json!({ALLOW_FROM: "web", LIMITED: "admin:80 GET"});
+    for sent in [whole, serde_json::from_value(apart).unwrap()] {
+        let policy = ServiceOptions::from_accepted_labels(&sent).policy().unwrap();
+        assert_eq!(policy, ["web", "admin:80 GET"]);
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ pub(crate) mod tests;
 
 use crate::tables::{Endpoints, LocalEndpoint, NodeLinks, host_part};
 use shoal_labels::EGRESS_VIA;
-use shoal_lb::{Address, Endpoint, Exit, ExitCaller, ExitTable, LbTable, Subnet, exit_way, id};
+use shoal_lb::{Address, Endpoint, Exit, ExitCaller, ExitTable, Subnet, exit_way, id};
 use shoal_model::{
     AssignedTask, NetAddresses, NodeTable, TableService,
     exits::{TableExit, Via, ViaError},
@@ -198,16 +198,6 @@ fn source(via: &Via) -> Address {
 }
 
 impl ExitUsers {
-    /// Marks these tasks' endpoints, so that the programs of 0.6.0 let nothing out.
-    pub(crate) fn mark(&self, mut table: LbTable) -> LbTable {
-        for entry in &mut table.endpoints {
-            if let (Some(task), Some(local)) = (&entry.task, &mut entry.local) {
-                local.has_exit = self.0.contains_key(task);
-            }
-        }
-        table
-    }
-
     /// Makes a task's name server send its queries from the task's namespace, so that they take the exit.
     /// A service's own resolvers are asked that way already.
     pub(crate) fn apply_to(&self, endpoint: &mut NetEndpoint) {

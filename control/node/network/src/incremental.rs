@@ -83,7 +83,7 @@ impl Part {
             let local = local.map(|(task, endpoint)| (task.clone(), endpoint.clone())).collect();
             // A segment has containers of many services, so both tables get all segments.
             let segments = segments(&of_segments, &node, &whole.local);
-            let lb = whole.exit_users.mark(lb_table(&balanced, &node, &local));
+            let lb = lb_table(&balanced, &node, &local);
             (part, LbTable { segments, ..lb }, balanced)
         });
         Some(Part { before, after, is_of_tasks, lb: [lb_before, lb_after], balanced })

@@ -32,7 +32,7 @@ impl Input {
     }
 
     pub(crate) fn lb_table(&self) -> LbTable {
-        self.exit_users.mark(lb_table(&self.balanced(), &self.node, &self.local))
+        lb_table(&self.balanced(), &self.node, &self.local)
     }
 
     /// The table that replaces everything in the load balancer, as after a daemon's start.

@@ -284,7 +284,7 @@ fn local_veth(
     // Tasks are left out, since their services may have policies.
     let host_route =
         endpoint.container.is_some() && node.gateways.iter().any(|net| net.contains(address));
-    LocalVeth { ifindex, mac, host_mac, has_exit: false, outbound, host_route }
+    LocalVeth { ifindex, mac, host_mac, outbound, host_route }
 }
 
 /// Ports published on this node. They lead to an address of the container on a network that is not

@@ -57,7 +57,6 @@ impl Container {
             ifindex: veth.ifindex,
             mac: veth.container_mac,
             host_mac: veth.host_mac,
-            has_exit: false,
             outbound: false,
             host_route: false,
         };

@@ -62,7 +62,6 @@ fn web(tasks: &[u8], callers: &[u64]) -> LbTable {
                     ifindex: 1,
                     mac: [6; 6],
                     host_mac: [2; 6],
-                    has_exit: false,
                     outbound: false,
                     host_route: false,
                 }),

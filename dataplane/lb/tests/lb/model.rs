@@ -11,14 +11,8 @@ use shoal_lb::{
 use shoal_maps::{Address, BackendStats, DropReason, EjectedKey, Ejection, HOST_ROUTE, id};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-const VETH: LocalVeth = LocalVeth {
-    ifindex: 7,
-    mac: [2; 6],
-    host_mac: [4; 6],
-    has_exit: false,
-    outbound: false,
-    host_route: false,
-};
+const VETH: LocalVeth =
+    LocalVeth { ifindex: 7, mac: [2; 6], host_mac: [4; 6], outbound: false, host_route: false };
 
 /// Tasks `web.1` and `web.2` on other nodes and `cron.1` on this one, all on network `app`; port
 /// 8080 is published by `web`.

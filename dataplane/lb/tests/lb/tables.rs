@@ -125,7 +125,6 @@ fn a_table_becomes_map_contents() {
         ifindex: 9,
         mac: [6, 0, 0, 0, 0, 1],
         host_mac: [2, 0, 0, 0, 0, 1],
-        has_exit: false,
         outbound: false,
         host_route: true,
     });
@@ -386,7 +385,6 @@ fn a_contradictory_table_is_refused_with_the_names() {
                     ifindex: 0,
                     mac: [0; 6],
                     host_mac: [0; 6],
-                    has_exit: false,
                     outbound: false,
                     host_route: false,
                 });

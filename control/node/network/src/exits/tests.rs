@@ -6,7 +6,7 @@ use crate::{
 };
 use serde_json::json;
 use shoal_decisions::traffic::Silence;
-use shoal_model::exits::closed_to_old_nodes;
+use shoal_labels::ALLOW_TO;
 use std::sync::Arc;
 
 const RESOLVER: [u8; 4] = [192, 0, 2, 53];
@@ -134,20 +134,21 @@ fn a_stopping_task_keeps_its_label_and_a_restarted_daemon_keeps_the_maps() {
 }
 
 #[test]
-fn the_empty_allowlist_for_old_nodes_does_not_apply_here() {
+fn the_policy_beside_an_exit_applies_in_the_forms_of_both_releases() {
     let allowed = |labels: serde_json::Value| {
-        let sent = closed_to_old_nodes(serde_json::from_value(labels).unwrap());
         let mut policies = TaskPolicies::default();
-        policies.follow(&assigned(Some(json!(sent))), &local());
+        policies.follow(&assigned(Some(labels)), &local());
         policies.of_task("t").map(|(_, policy)| policy.allowed.has_address(RESOLVER.into(), 53))
     };
-    assert_eq!(allowed(json!({EGRESS_VIA: "node2"})), None);
-    assert_eq!(
-        allowed(json!({EGRESS_VIA: "node2", "shoal.policy.allow-to": "192.0.2.53"})),
-        Some(true)
-    );
-    assert_eq!(
-        allowed(json!({EGRESS_VIA: "node2", "shoal.policy.allow-to": "192.0.2.1"})),
-        Some(false)
-    );
+    for (policy, expected) in [
+        (json!({}), None),
+        (json!({ALLOW_TO: "192.0.2.53"}), Some(true)),
+        (json!({ALLOW_TO: "192.0.2.1"}), Some(false)),
+    ] {
+        let aside = json!({EGRESS_VIA: "node2", ALLOW_TO: "", "exit-policy": policy.to_string()});
+        assert_eq!(allowed(aside), expected);
+        let mut plain = policy;
+        plain[EGRESS_VIA] = json!("node2");
+        assert_eq!(allowed(plain), expected);
+    }
 }

@@ -60,14 +60,7 @@ pub(super) fn add(lb: &mut LbTable, proxies: &Proxies, local: &Endpoints) {
             address: at.v4.into(),
             network: at.network_id.clone(),
             task: Some(id.clone()),
-            local: Some(LocalVeth {
-                ifindex,
-                mac,
-                host_mac,
-                has_exit: false,
-                outbound: false,
-                host_route: false,
-            }),
+            local: Some(LocalVeth { ifindex, mac, host_mac, outbound: false, host_route: false }),
         }
     }));
     let routed = lb.endpoints.iter().filter(|endpoint| {

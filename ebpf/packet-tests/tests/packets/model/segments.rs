@@ -48,14 +48,7 @@ impl Scene {
                 local: (host != FAR).then(|| {
                     let ifindex = self.link(host);
                     let (mac, host_mac) = (local_mac(ifindex), host_mac(ifindex));
-                    LocalVeth {
-                        ifindex,
-                        mac,
-                        host_mac,
-                        has_exit: false,
-                        outbound: false,
-                        host_route: false,
-                    }
+                    LocalVeth { ifindex, mac, host_mac, outbound: false, host_route: false }
                 }),
             };
             for host in hosts.iter().chain(&[FAR]) {

@@ -251,7 +251,6 @@ impl RandomTable {
                 ifindex,
                 mac,
                 host_mac,
-                has_exit: false,
                 outbound: self.open,
                 host_route: task == 3,
             })

@@ -33,14 +33,7 @@ pub(crate) fn link_local_endpoints(local: &Endpoints) -> Vec<EndpointEntry> {
     let mut entries = BTreeMap::new();
     for (id, endpoint) in local.iter().filter(|(_, endpoint)| endpoint.serving) {
         let (ifindex, mac, host_mac) = (endpoint.ifindex, endpoint.mac, endpoint.host_mac);
-        let veth = LocalVeth {
-            ifindex,
-            mac,
-            host_mac,
-            has_exit: false,
-            outbound: false,
-            host_route: false,
-        };
+        let veth = LocalVeth { ifindex, mac, host_mac, outbound: false, host_route: false };
         let chosen = endpoint.container.iter().flat_map(|container| &container.link_local);
         for (network, address) in chosen {
             entries.entry(*address).or_insert_with(|| EndpointEntry {
