@@ -142,17 +142,17 @@ pub struct Report {
     pub ticket: u64,
     /// As in its [`Duties`].
     pub leased: BTreeSet<String>,
-    /// As in [`Duties::with_standby`]. Empty from 0.5.0.
+    /// As in [`Duties::with_standby`].
     pub with_standby: BTreeSet<String>,
     /// Its standby copies, also those of former pairs.
     pub copies: BTreeMap<PairId, StandbyCopy>,
     /// Why it cannot follow its directions.
     pub error: String,
-    /// What it has of each inquired volume. `None` from 0.4.0.
-    pub contents: Option<BTreeMap<String, Option<ContentId>>>,
-    /// When its daemon started. `None` from 0.4.0.
-    pub started: Option<Timestamp>,
-    /// The long rounds that it is sending as a writer. Empty from 0.5.0.
+    /// What it has of each inquired volume.
+    pub contents: BTreeMap<String, Option<ContentId>>,
+    /// When its daemon started.
+    pub started: Timestamp,
+    /// The long rounds that it is sending as a writer.
     pub sending: BTreeMap<PairId, Transferred>,
 }
 

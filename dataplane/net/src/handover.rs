@@ -69,8 +69,6 @@ pub(crate) struct HandoverResources {
 pub(crate) async fn request(socket: &Path) -> Result<Option<HandoverResources>, NetClientError> {
     let Ok(stream) = UnixStream::connect(socket).await else { return Ok(None) };
     let mut channel = Channel::new(stream, MAX_FRAME);
-    // A 0.6.0 process would otherwise put the handover off.
-    ask(&mut channel, &Request::UsualTimestamps).await?;
     let reply = ask(&mut channel, &Request::HandOver).await?;
     let HandoverReply { engine, tasks } = match reply {
         Some(Reply::HandOver(reply)) => *reply,

@@ -231,8 +231,7 @@ pub(crate) enum Request {
         /// Whether the caller has the reply to that request. Otherwise it gets all peers.
         has_last: bool,
     },
-    /// Tests whether the process responds. The process answers at once, whatever else it does. A
-    /// version without this request answers with an error, which is enough.
+    /// Tests whether the process responds. The process answers at once, whatever else it does.
     Ping,
     /// Asks for the public keys of the unresponsive peers. The answer comes when they differ from
     /// these, or after a while.
@@ -243,9 +242,6 @@ pub(crate) enum Request {
     ProbePaths,
     /// The same for the peers with these public keys.
     ProbePathsTo(BTreeSet<String>),
-    /// Says that the caller's handshakes have the usual timestamps, before it asks for a handover.
-    /// Only processes up to 0.6.0 need it.
-    UsualTimestamps,
     /// Asks this process to hand over to the caller. `handover` uses the connection after the
     /// reply.
     HandOver,

@@ -74,8 +74,7 @@ pub(crate) enum Request {
     Resize(TerminalSize),
     /// Start an additional process.
     Exec(ExecRequest),
-    /// Attach a client to the container's first process. Shims of earlier versions do not know this
-    /// request, and close the connection.
+    /// Attach a client to the container's first process.
     Attach(AttachRequest),
     /// Put back the files that were deleted from the bundle. Shims of earlier versions close the
     /// connection.
@@ -99,7 +98,7 @@ pub(crate) struct ExecRequest {
     pub(crate) process: serde_json::Value,
     pub(crate) tty: bool,
     pub(crate) stdin: bool,
-    /// Whether the daemon understands [`Reply::Running`]. Those of earlier versions do not.
+    /// Always true. Shims up to 0.7.0 send [`Reply::Running`] only then.
     #[serde(default)]
     pub(crate) wants_pid: bool,
 }
@@ -107,7 +106,7 @@ pub(crate) struct ExecRequest {
 /// A shim's reply.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Reply {
-    /// The request succeeded. For an exec: the process is running.
+    /// The request succeeded.
     Ok,
     /// The process of an exec is running, with this process id on the host.
     Running(i32),

@@ -94,7 +94,7 @@ pub struct Survey {
     pub orphan_nodes: BTreeMap<String, BTreeSet<NodeId>>,
     /// The stack's services that have no task, and will get none.
     pub idle: BTreeSet<String>,
-    /// Whether all managers apply the rules about data.
+    /// Always set. Only 0.7.0 clients read it, and they set no label for copies without it.
     #[serde(default)]
     pub is_enforced: bool,
     /// What these rules say about the requested services.
@@ -161,7 +161,8 @@ pub struct Owner {
 pub struct Neighbour {
     /// That stack.
     pub stack: String,
-    /// Whether it was deployed from the same project. Only clients up to 0.6.0 read this.
+    /// Always false. A 0.7.0 client ignores the value, but rejects a response without the field.
+    #[serde(default)]
     pub is_same_project: bool,
     /// The mount, with the nodes of its tasks.
     pub record: MountRecord,

@@ -40,14 +40,13 @@ pub(super) fn fate(state: &State, reports: &Reports, holder: &str, copy: &Standb
     }
     // The state alone proves nothing: it may be restored from before the writer lost its disk.
     let Some(report) = report_of(reports, &round.writer) else { return Fate::Undecided };
-    if let Some(contents) = &report.contents {
-        if !round.volumes.iter().all(|name| contents.contains_key(name)) {
-            return Fate::Undecided;
-        }
-        let present: Option<Vec<ContentId>> = round.volumes.iter().map(|it| contents[it]).collect();
-        if present.is_none_or(|present| is_replaced(round, &present)) {
-            return Fate::Retired;
-        }
+    let contents = &report.contents;
+    if !round.volumes.iter().all(|name| contents.contains_key(name)) {
+        return Fate::Undecided;
+    }
+    let present: Option<Vec<ContentId>> = round.volumes.iter().map(|name| contents[name]).collect();
+    if present.is_none_or(|present| is_replaced(round, &present)) {
+        return Fate::Retired;
     }
     if awaits_successor(state, reports, holder, round) { Fate::Stays } else { Fate::Discarded }
 }

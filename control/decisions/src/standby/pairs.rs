@@ -230,7 +230,7 @@ fn have_all_restarted(state: &State, reports: &Reports, pair: &Pair) -> bool {
 
 /// Whether a node's daemon has started since the pair's last round.
 pub(super) fn has_restarted(reports: &Reports, pair: &Pair, node: &str) -> bool {
-    let started = report_of(reports, node).and_then(|report| report.started);
+    let started = report_of(reports, node).map(|report| report.started);
     round_of(reports, pair).is_some_and(|round| started > Some(round.time))
 }
 

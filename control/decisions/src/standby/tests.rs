@@ -195,7 +195,9 @@ fn a_former_copy_is_deleted_only_when_its_data_is_safe_elsewhere() {
     world.pass(1);
     world.set_node(&first.standby, |node| node.availability = Availability::Pause);
     let second = planned(&mut world, &reports);
-    reports.insert(first.writer.clone(), Ok(Report::default()));
+    let content = ContentId { inode: 7, created: Timestamp(0), sent: None };
+    let contents = [("rows".to_owned(), Some(content))].into();
+    reports.insert(first.writer.clone(), Ok(Report { contents, ..Report::default() }));
     assert_eq!(fate(&world, &reports), (0, 0));
     reports.extend(reported(&world, &second));
     assert_eq!(fate(&world, &reports), (1, 0));
@@ -229,7 +231,7 @@ fn a_former_copy_is_kept_unless_the_writer_itself_reports_the_same_content() {
     assert!(told.discard.is_empty() && told.retire.is_empty());
     assert!(directed_nodes(&world.state, &reports).contains("n1"));
     for (content, is_kept) in [(None, true), (Some(restored), true), (Some(original), false)] {
-        let contents = Some([("rows".to_owned(), content)].into());
+        let contents = [("rows".to_owned(), content)].into();
         reports.insert("n1".to_owned(), Ok(Report { contents, ..Report::default() }));
         let told = directions(&world.state, &reports, &pair.standby);
         assert_eq!(if is_kept { told.retire } else { told.discard }, [pair.id]);
@@ -253,9 +255,9 @@ fn after_a_power_cut_of_all_hosts_the_writer_gets_ten_minutes_but_not_after_one_
         let pair = planned(&mut world, &reports);
         let mut reports = reported(&world, &pair);
         world.pass(60_000);
-        reports.values_mut().flatten().for_each(|report| report.started = Some(world.now));
+        reports.values_mut().flatten().for_each(|report| report.started = world.now);
         assert!(directed_nodes(&world.state, &reports).contains("n3"));
-        let started = Some(if has_manager_restarted { world.now } else { Timestamp(0) });
+        let started = if has_manager_restarted { world.now } else { Timestamp(0) };
         reports.insert("n3".to_owned(), Ok(Report { started, ..Report::default() }));
         world.pass(539_000);
         let waits = step_of(&planned(&mut world, &reports)) == Some(&Step::Fencing);

@@ -180,11 +180,11 @@ impl Standbys {
             report.copies.insert(id, StandbyCopy { round, fenced, ..progress });
         }
         let content = |name: &String| (name.clone(), content_id(self.runtime.volumes(), name));
-        report.contents = Some(directions.inquired.iter().map(content).collect());
+        report.contents = directions.inquired.iter().map(content).collect();
         for (id, sending) in &*self.senders.lock() {
             report.sending.extend(sending.progress.read().map(|transferred| (*id, transferred)));
         }
-        report.started = Some(self.started);
+        report.started = self.started;
         let node = self.node.lock();
         let duties = node.duties();
         Report { leased: duties.leased.clone(), with_standby: duties.with_standby(), ..report }

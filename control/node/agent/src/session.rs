@@ -207,9 +207,6 @@ impl<B: SessionHandler> Session<B> {
             addresses: self.handler.addresses().into_iter().map(u32::from).collect(),
             known,
             generation: self.handler.generation(),
-            reports_paths: true,
-            // A 0.6.0 leader packs rows only if it is asked to.
-            unpacks_rows: true,
             running_tasks: self.handler.running_tasks(),
         };
         let hello = match B::ONLY_FOLLOWS {

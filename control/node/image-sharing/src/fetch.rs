@@ -200,18 +200,9 @@ async fn receive_rest(
 ) -> Result<(), FetchError> {
     let request = ContentRequest { digest: layer.diff_id().to_owned(), from: layer.received() };
     let mut content = open(from, request).await?;
-    // Offset of the next piece. Earlier versions always send from the beginning.
-    let mut position = None;
-    while let Some(mut piece) = next(&mut content).await? {
-        let begin = position.unwrap_or(piece.from);
-        let Some(known) = layer.received().checked_sub(begin) else {
-            return Err(wrong(layer.diff_id(), "a part of it is missing"));
-        };
-        let length = piece.data.len() as u64;
-        position = Some(begin + length);
-        let new = piece.data.split_off(known.min(length) as usize);
-        if !new.is_empty() {
-            layer.push(new, tally).await;
+    while let Some(piece) = next(&mut content).await? {
+        if !piece.data.is_empty() {
+            layer.push(piece.data, tally).await;
         }
         if !layer.needs_data() {
             return Ok(()); // the unpacking thread has failed and reports why

@@ -141,7 +141,6 @@ async fn an_interrupted_layer_is_resumed_where_it_stopped() {
     let rest = asks.get_after(300_001, &serves, &digest(&layers[0])).await.unwrap();
     assert!(rest == layers[0][300_001..]);
 
-    // A node of an earlier version sends everything again.
     let id_of_manager = cluster.manager.load("app:1", &[&[7; 600_000]]);
     assert_eq!(id_of_manager, id);
     cluster.known("app:1", &id).await;
@@ -152,11 +151,12 @@ async fn an_interrupted_layer_is_resumed_where_it_stopped() {
         false if times.fetch_add(1, Ordering::Relaxed) == 0 => {
             vec![Ok(layer[..700].to_vec()), Err(Status::unavailable("connection lost"))]
         }
-        false => vec![Ok(layer[..300].to_vec()), Ok(layer[300..].to_vec())],
+        false => vec![Ok(layer[700..].to_vec())],
     };
     let fake = FakeNode::start(&cluster, &id, answer).await;
     asks.provide("app:1", async { Err("the registry was asked") }).await.unwrap();
     assert_eq!(fake.asked.load(Ordering::Relaxed), 3, "configuration, and the layer twice");
+    assert_eq!(fake.offset.load(Ordering::Relaxed), 700);
     assert_eq!(asks.images.resolve("app:1").unwrap().id, id);
 }
 
@@ -176,7 +176,7 @@ async fn a_layer_continues_where_it_stopped_after_its_source_and_the_registry_ha
         match times.fetch_add(1, Ordering::Relaxed) {
             // Like silence, this error ends the attempt with this source.
             0 => vec![Ok(layers[0][..400_000].to_vec()), Err(Status::resource_exhausted("busy"))],
-            _ => vec![Ok(layers[0].clone())],
+            _ => vec![Ok(layers[0][400_000..].to_vec())],
         }
     };
     let fake = FakeNode::start(&cluster, &id, answer).await;

@@ -36,11 +36,11 @@ pub struct Description {
     pub labels: BTreeMap<String, String>,
     /// How both sides compute the digests of blocks.
     pub digests: Digests,
-    /// `None` from 0.4.0.
+    /// Identifies its directory. `None` if that cannot be read.
     pub content: Option<ContentId>,
-    /// Whether a standby may list the blocks that it has salvaged. Not from 0.5.0.
+    /// Always true. A 0.7.0 standby lists the blocks that it has salvaged only then.
     #[serde(default)]
-    pub accepts_salvage: bool,
+    accepts_salvage: bool,
 }
 
 impl Description {

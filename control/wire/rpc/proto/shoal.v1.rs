@@ -107,15 +107,9 @@ pub struct Hello {
     /// restored from a backup.
     #[prost(uint64, tag = "7")]
     pub generation: u64,
-    /// always true: released managers send `ProbePaths` only then
-    #[prost(bool, tag = "8")]
-    pub reports_paths: bool,
     /// IPv4 addresses of its containers
     #[prost(fixed32, repeated, tag = "15")]
     pub addresses: ::prost::alloc::vec::Vec<u32>,
-    /// it reads `Assignment.packed`
-    #[prost(bool, tag = "16")]
-    pub unpacks_rows: bool,
     /// ids of the tasks that it runs without an order to stop
     #[prost(string, repeated, tag = "17")]
     pub running_tasks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -695,15 +689,12 @@ pub struct LogsRequest {
     /// id: all its tasks; with `follow` also later ones
     #[prost(string, tag = "7")]
     pub service: ::prost::alloc::string::String,
-    /// the caller accepts several lines in one message
-    #[prost(bool, tag = "8")]
-    pub batches: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForwardedLine {
     #[prost(string, tag = "1")]
     pub node_id: ::prost::alloc::string::String,
-    /// without `batches`
+    /// in the entries of `lines`
     #[prost(message, optional, tag = "2")]
     pub line: ::core::option::Option<LogLine>,
     #[prost(message, repeated, tag = "3")]
@@ -855,7 +846,7 @@ pub struct ContentRequest {
     /// sha256:…
     #[prost(string, tag = "1")]
     pub digest: ::prost::alloc::string::String,
-    /// offset in bytes, for a transfer that continues; older nodes ignore it
+    /// offset in bytes, for a transfer that continues
     #[prost(uint64, tag = "2")]
     pub from: u64,
 }

@@ -56,7 +56,7 @@ pub(super) async fn serve(process: Arc<Process>, stream: UnixStream) {
                 let names = tasks.iter().map(|task| (task.clone(), lookups.take_names(task)));
                 (Reply::Names(names.collect()), false)
             }
-            Ok(Request::Ping | Request::UsualTimestamps) => (Reply::Done, false),
+            Ok(Request::Ping) => (Reply::Done, false),
             Ok(Request::UnresponsivePeers(known)) => {
                 (Reply::UnresponsivePeers(process.changed_unresponsive(&known).await), false)
             }

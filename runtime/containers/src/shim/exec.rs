@@ -38,7 +38,7 @@ pub(super) fn serve(
     shared: &Shared,
 ) -> io::Result<()> {
     match spawn(&request, shared) {
-        Ok(session) => session.carry(stream, request.wants_pid),
+        Ok(session) => session.carry(stream),
         Err(failure) => write_reply(&mut stream, &Reply::Failed(failure)),
     }
 }
@@ -183,7 +183,7 @@ impl Session {
     /// Transfers all streams until the process has ended. If the daemon disconnects, the process
     /// continues, and its output is discarded. A health probe is ended then: nobody would keep its time
     /// limit any more.
-    fn carry(mut self, mut stream: UnixStream, wants_pid: bool) -> io::Result<()> {
+    fn carry(mut self, mut stream: UnixStream) -> io::Result<()> {
         let mut lines = Vec::new();
         let pid = match self.next_status(&mut lines)? {
             Some(Status::Started(pid)) => pid,
@@ -204,8 +204,7 @@ impl Session {
             self.stdin = self.wants_stdin.then(|| side.try_clone().map(File::from)).transpose()?;
             terminal = Some(side);
         }
-        let reply = if wants_pid { Reply::Running(pid) } else { Reply::Ok };
-        let _ = write_reply(&mut stream, &reply);
+        let _ = write_reply(&mut stream, &Reply::Running(pid));
         let (input, from) = (self.stdin.take(), stream.try_clone()?);
         let is_probe = self.is_probe;
         thread::Builder::new().name("exec-stdin".to_owned()).spawn(move || match is_probe {

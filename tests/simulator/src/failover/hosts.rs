@@ -6,9 +6,9 @@ use shoal_decisions::{
     standby::{LEASE, StandbyNode},
 };
 use shoal_model::{
-    CopyStanding,
+    CopyStanding, Timestamp,
     floating::Floating,
-    standby::{Directions, PairId, Report, Round, StandbyCopy, Step},
+    standby::{ContentId, Directions, PairId, Report, Round, StandbyCopy, Step},
 };
 use std::{collections::BTreeMap, time::Duration};
 
@@ -75,11 +75,14 @@ impl Host {
             self.node.handle_saved(directions.duties, now);
         }
         self.copies.iter_mut().for_each(|(id, copy)| copy.fenced = self.node.fenced(*id, now));
+        // No volume is ever replaced here.
+        let content = ContentId { inode: 1, created: Timestamp(0), sent: None };
         Report {
             ticket,
             leased: self.node.duties().leased.clone(),
             with_standby: self.node.duties().with_standby(),
             copies: self.copies.clone(),
+            contents: [(VOLUME.to_owned(), Some(content))].into(),
             ..Report::default()
         }
     }

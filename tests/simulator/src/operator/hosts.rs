@@ -94,7 +94,7 @@ impl Site {
             ticket,
             leased: node.duties().leased.clone(),
             copies: replicas.iter().map(|(id, replica)| (*id, reported(*id, replica))).collect(),
-            contents: Some(directions.inquired.iter().map(content).collect()),
+            contents: directions.inquired.iter().map(content).collect(),
             ..Report::default()
         }
     }

@@ -86,7 +86,7 @@ impl Survey {
         let known = request.data();
         survey.protections = PROTECTIONS.values(state);
         survey.protections.retain(|record| known.has(&record.volume) && sees(&record.service));
-        survey.add_neighbours(state, request, &relatives, sees);
+        survey.add_neighbours(state, request, sees);
         Ok(survey)
     }
 
@@ -206,7 +206,6 @@ impl Survey {
         &mut self,
         state: &State,
         request: &SurveyRequest,
-        relatives: &BTreeSet<String>,
         sees: &dyn Fn(&str) -> bool,
     ) {
         let known: PathMap<()> = request.data();
@@ -228,10 +227,9 @@ impl Survey {
             for (mut record, _) in records_of(stack, service.name(), &deployed.mounts) {
                 if record.is_writable && known.has(&record.data) {
                     record.nodes.clone_from(&nodes);
-                    let is_same_project = relatives.contains(stack);
                     self.neighbours.push(Neighbour {
                         stack: stack.to_owned(),
-                        is_same_project,
+                        is_same_project: false,
                         record,
                     });
                 }

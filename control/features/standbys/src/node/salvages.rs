@@ -15,12 +15,7 @@ impl Salvages {
     /// the journal. A failure only means that more is sent.
     pub(super) fn collect(&mut self, replica: &Replica, directory: &Path, volumes: &[Description]) {
         for (index, volume) in volumes.iter().enumerate() {
-            let earlier = self.0.remove(&index);
-            if !volume.accepts_salvage {
-                tracing::debug!(index, "the writer is too old to continue an interrupted sync");
-                continue;
-            }
-            let salvage = match earlier {
+            let salvage = match self.0.remove(&index) {
                 Some(salvage) => salvage.for_sender(volume.digests.clone()),
                 // More than the volume's size would be blocks that were overwritten since.
                 None => Salvage::new(directory, volume.digests.clone(), volume.size),

@@ -119,8 +119,6 @@ pub(crate) fn hello(node: &Identity) -> AgentMessage {
         addresses: Vec::new(),
         known: Vec::new(),
         generation: 0,
-        reports_paths: true,
-        unpacks_rows: true,
         running_tasks: Vec::new(),
     }))
 }

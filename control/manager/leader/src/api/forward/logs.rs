@@ -11,8 +11,6 @@ pub(super) fn request(of: &LogSelector, options: LogOptions) -> LogsRequest {
     LogsRequest {
         tasks,
         service,
-        // A 0.6.0 leader would otherwise send single lines.
-        batches: true,
         follow: options.follow,
         stdout: options.stdout,
         stderr: options.stderr,
