@@ -45,7 +45,7 @@ const DELAY: Duration = Duration::from_millis(500);
 /// First and longest pause after a failed attempt to take over.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(8);
-/// Time to prepare the load balancer for a daemon of an earlier version, which does not wait.
+/// Time to restore pins and renew floating addresses for the next daemon, which does not wait for it.
 const LAST_STEP: Duration = Duration::from_millis(50);
 
 /// The first argument of the process, and its name in the record of repairs.

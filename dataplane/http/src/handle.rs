@@ -305,8 +305,8 @@ impl Proxy {
     }
 
     /// Replaces the verdicts, which expire after [`shoal_judge::VERDICT_LIFETIME`], and returns the
-    /// outcomes since the last call. Returns none if the process is absent, is of an older version, or
-    /// does not respond within 200 ms.
+    /// outcomes since the last call. Returns none if the process is absent or does not respond within
+    /// 200 ms.
     #[boxed]
     pub async fn judge(&self, verdicts: &Verdicts) -> Vec<Report> {
         let kept = self.judging.lock().take();
@@ -322,9 +322,7 @@ impl Proxy {
         };
         match timeout(OUTCOMES, exchange).await {
             Ok(Some(Reply::Outcomes(reports))) => reports,
-            // An older version rejects the request and keeps working.
-            Ok(Some(_)) => Vec::new(),
-            Ok(None) | Err(_) => {
+            _ => {
                 tracing::debug!(pid, "the HTTP proxy has not reported its outcomes");
                 Vec::new()
             }

@@ -13,11 +13,6 @@ use std::{
 const BPF_FS_MAGIC: u64 = 0xcafe_4a11;
 const CGROUP2_MAGIC: u64 = 0x6367_7270;
 
-/// The layout that differs from this one only in the sizes of maps. Its pins are adopted. The reverse
-/// is not possible, because its daemon rejects other sizes.
-const COMPATIBLE_LAYOUT: &str = "v8";
-const _: () = assert!(LAYOUT_VERSION == 9, "is that layout still compatible?");
-
 /// Mounts a BPF file system at `root` unless there is one, and creates this layout's directory in
 /// it.
 pub(crate) fn prepare(root: &Path) -> Result<PathBuf, LbError> {
@@ -27,10 +22,6 @@ pub(crate) fn prepare(root: &Path) -> Result<PathBuf, LbError> {
             .map_err(failed("mount a BPF file system at", root))?;
     }
     let dir = layout(root);
-    let compatible = root.join(COMPATIBLE_LAYOUT);
-    if !dir.exists() && compatible.exists() {
-        rename(&compatible, &dir)?;
-    }
     make(&dir)?;
     Ok(dir)
 }
@@ -103,20 +94,6 @@ pub(crate) fn layouts(root: &Path, except: Option<&Path>) -> Result<Vec<PathBuf>
     };
     let all = pins(root)?.into_iter().filter(is_layout).map(|name| root.join(name));
     Ok(all.filter(|path| Some(path.as_path()) != except).collect())
-}
-
-/// Directories of the other layouts in `root` whose programs are attached. Removes those without
-/// any: 0.6.0 leaves such a directory at its exit, for a downgrade.
-pub(crate) fn former_layouts(root: &Path, dir: &Path) -> Result<Vec<PathBuf>, LbError> {
-    let mut attached = Vec::new();
-    for other in layouts(root, Some(dir))? {
-        if pins(&other)?.iter().any(|pin| attach::is_attachment(pin)) {
-            attached.push(other);
-        } else {
-            remove(&other, Some(dir))?;
-        }
-    }
-    Ok(attached)
 }
 
 fn make(dir: &Path) -> Result<(), LbError> {

@@ -148,7 +148,7 @@ impl Lb {
     fn open_with_groups(hook: Hook, config: &LbConfig, mut groups: Groups) -> Result<Lb, LbError> {
         let dir = bpffs::prepare(&config.bpf_root)?;
         let cgroup = bpffs::open_cgroup(&config.cgroup)?;
-        let former = bpffs::former_layouts(&config.bpf_root, &dir)?;
+        let former = bpffs::layouts(&config.bpf_root, Some(&dir))?;
         flows::share(&former, &dir)?;
         maps::check_shapes(&dir)?;
         let in_use = !former.is_empty() || attach::has_interfaces(&dir)?;

@@ -3,7 +3,7 @@
 //! be updated for that time.
 use crate::{
     LbError,
-    attach::{TCP_CHOICE, TCP_DISTANCE, is_attachment, program_and_interface},
+    attach::{TCP_CHOICE, TCP_DISTANCE, is_attachment},
     bpffs::{failed, pins, unpin},
     flows::Step,
     groups::{Groups, ProgramGroup, program},
@@ -54,12 +54,7 @@ pub(crate) fn groups_in_use(dir: &Path) -> Result<Groups, LbError> {
         None if is_attachment(pin) => ProgramGroup::of(pin.split('-').nth(1)?),
         None => None,
     };
-    let pins = pins(dir)?;
-    // 0.6.0 has no pin of that further group.
-    let attached = pins.iter().filter_map(|pin| program_and_interface(pin));
-    let further =
-        attached.filter_map(|(program, ifname)| ProgramGroup::needed_at(program, &ifname));
-    Ok(pins.iter().filter_map(group_of).chain(further).collect())
+    Ok(pins(dir)?.iter().filter_map(group_of).collect())
 }
 
 /// Unpins all earlier programs, and pins the private maps of the new ones. Those maps are no part

@@ -106,10 +106,9 @@ impl NetClient {
     /// [`NetClientError::Io`] when it has ended.
     #[boxed]
     pub async fn ping(&mut self, within: Duration) -> Result<(), NetClientError> {
-        match self.ask_within(Request::Ping, within).await {
-            // An earlier version does not know the request, but responds.
-            Ok(_) | Err(NetClientError::Refused(_) | NetClientError::Protocol) => Ok(()),
-            Err(error) => Err(error),
+        match self.ask_within(Request::Ping, within).await? {
+            Reply::Done => Ok(()),
+            _ => Err(NetClientError::Protocol),
         }
     }
 
@@ -148,9 +147,10 @@ impl NetClient {
                 self.sent = Some(sent);
                 Ok(true)
             }
-            // The process has another table by now, cannot use this one, or is of an earlier
-            // version. The whole table follows. If it is refused too, the reason is known.
-            Ok(_) | Err(NetClientError::Refused(_) | NetClientError::Protocol) => Ok(false),
+            Ok(_) => Err(NetClientError::Protocol),
+            // The process has another table by now, or cannot use this one. The whole table
+            // follows. If it is refused too, the reason is known.
+            Err(NetClientError::Refused(_)) => Ok(false),
             Err(error) => Err(error),
         }
     }
@@ -168,17 +168,12 @@ impl NetClient {
     #[boxed]
     pub async fn status_update(&mut self) -> Result<StatusUpdate, NetClientError> {
         let has_last = std::mem::take(&mut self.has_last_update);
-        match self.ask(Request::StatusUpdate { has_last }).await {
-            Ok(Reply::StatusUpdate(update)) => {
-                self.has_last_update = true;
-                Ok(*update)
-            }
-            // The process is of an earlier version.
-            Ok(_) | Err(NetClientError::Refused(_) | NetClientError::Protocol) => {
-                Ok(self.status().await?.into())
-            }
-            Err(error) => Err(error),
-        }
+        let Reply::StatusUpdate(update) = self.ask(Request::StatusUpdate { has_last }).await?
+        else {
+            return Err(NetClientError::Protocol);
+        };
+        self.has_last_update = true;
+        Ok(*update)
     }
 
     /// The totals of DNS lookups, by calling service.
@@ -234,13 +229,11 @@ impl NetClient {
         keys: BTreeSet<String>,
     ) -> Result<NetStatus, NetClientError> {
         let start = Instant::now();
-        match self.ask(Request::ProbePathsTo(keys.clone())).await {
-            Ok(Reply::Done) => {
+        match self.ask(Request::ProbePathsTo(keys.clone())).await? {
+            Reply::Done => {
                 self.wait_for_probes(start, |peer| keys.contains(&peer.public_key)).await
             }
-            // The process is of an earlier version.
-            Ok(_) | Err(NetClientError::Refused(_)) => self.probe_paths().await,
-            Err(error) => Err(error),
+            _ => Err(NetClientError::Protocol),
         }
     }
 

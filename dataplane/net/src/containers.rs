@@ -69,7 +69,7 @@ impl Sockets {
     }
 }
 
-/// Versions before 0.5 translate no port. They ignore sockets with this name, and open their own.
+/// Sockets at port 53 have another name, because a successor that translates no port cannot use these.
 fn translated_key(task: &str) -> String {
     format!("{task}:{}", NAME_SERVER_SOCKET.port())
 }

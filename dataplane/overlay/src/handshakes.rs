@@ -67,7 +67,7 @@ impl HandshakeThread {
         let mut received = ReceiveBuffer::new();
         let mut out = Batch::with_detours(self.detours.clone());
         if self.relay_state.is_reading {
-            self.socket.report_headers(true);
+            self.socket.report_headers();
         }
         // For datagrams that another engine relays.
         let mut relayed = Vec::new();
@@ -97,10 +97,9 @@ impl HandshakeThread {
                     }
                     HandshakeThreadMessage::Pause(_done) => {
                         self.relay_state.is_reading = false;
-                        self.socket.report_headers(false);
                     }
                     HandshakeThreadMessage::Resume => {
-                        self.socket.report_headers(true);
+                        self.socket.report_headers();
                         let hands_over = self.relay_state.hands_over;
                         let relay = self.relay_state.relay.take().filter(|_| !hands_over);
                         self.relay_state =

@@ -194,7 +194,7 @@ impl Worker {
         };
         worker.register_packet_sources()?;
         if worker.context.relay_state.is_reading {
-            worker.context.socket.report_headers(true);
+            worker.context.socket.report_headers();
         }
         Ok(worker)
     }
@@ -345,12 +345,11 @@ impl Worker {
                 // The engine waits until the sender is dropped.
                 WorkerMessage::Pause(_done) => {
                     context.relay_state.is_reading = false;
-                    context.socket.report_headers(false);
                 }
                 WorkerMessage::Resume => {
                     let WorkerContext { peers, socket, drops, relay_state, .. } = context;
                     let flush = |out: &mut Batch| socket.send(out, drops);
-                    socket.report_headers(true);
+                    socket.report_headers();
                     next_liveness_check.get_or_insert(now + CHECK_INTERVAL);
                     peers.set_hands_over(false, &mut data_path.out, now, flush);
                     let relay = relay_state.relay.take().filter(|_| !relay_state.hands_over);

@@ -252,19 +252,6 @@ impl NetSupervisor {
         }
     }
 
-    /// Ends a process that has lost its lock and cannot be reached, as one of an earlier version
-    /// after a cleaning. A second process would not get its port.
-    async fn end_unreachable(&self) -> io::Result<()> {
-        let Some(directory) = value(&self.command.program, RUNTIME) else { return Ok(()) };
-        for holder in lost_lock_holders(Path::new(directory))? {
-            // It may already have exited.
-            let Ok(process) = Process::open(holder.pid) else { continue };
-            self.record_loss(process.pid(), "its socket was deleted");
-            process.kill().await;
-        }
-        Ok(())
-    }
-
     fn kill(&self, process: &Process, hang: Hang) {
         match process.start_kill() {
             Ok(()) => self.record_loss(process.pid(), &hang.to_string()),
@@ -328,7 +315,6 @@ impl NetSupervisor {
                         // The device goes with the process, and the process with the device.
                         self.record_loss(pid, "it had exited, or shoal0 was deleted or renamed");
                     }
-                    self.end_unreachable().await?;
                     self.start(false).await?
                 }
             });
@@ -442,6 +428,7 @@ impl NetCommand {
 mod tests {
     use super::*;
     use rustix::process::{Signal, kill_process};
+    use serde_json::{Value, json};
     use shoal_net::NetStatus;
     use shoal_test_support::{PATIENCE, timing, until};
     use std::{
@@ -456,22 +443,33 @@ mod tests {
         env::temp_dir().join(format!("shoal-supervisor-{process}.sock"))
     }
 
-    /// Not a test, but the process that the test below starts. It answers every request with its
-    /// status.
+    /// Not a test, but the process that the test below starts. It answers pings, and every other
+    /// request with its status.
     #[test]
     #[ignore = "started by a test"]
     fn answers() {
         let socket = socket(parent_id());
         let _ = fs::remove_file(&socket);
         let status = NetStatus { pid: std::process::id(), ..NetStatus::default() };
-        let reply = serde_json::to_vec(&serde_json::json!({ "Status": status })).unwrap();
+        let update = StatusUpdate::from(status.clone());
         for stream in UnixListener::bind(socket).unwrap().incoming() {
-            let (mut stream, reply) = (stream.unwrap(), reply.clone());
+            let mut stream = stream.unwrap();
+            let status = status.clone();
+            let update = json!({ "StatusUpdate": update });
             thread::spawn(move || {
                 let mut length = [0; 4];
                 while stream.read_exact(&mut length).is_ok() {
                     let mut request = vec![0; u32::from_be_bytes(length) as usize];
                     stream.read_exact(&mut request).unwrap();
+                    let request: Value = serde_json::from_slice(&request).unwrap();
+                    let reply = if request == "Ping" {
+                        json!("Done")
+                    } else if request.get("StatusUpdate").is_some() {
+                        update.clone()
+                    } else {
+                        json!({ "Status": status })
+                    };
+                    let reply = reply.to_string().into_bytes();
                     stream.write_all(&u32::try_from(reply.len()).unwrap().to_be_bytes()).unwrap();
                     stream.write_all(&reply).unwrap();
                 }

@@ -1,9 +1,9 @@
 //! Keeps supervisor and daemon from changing the data plane at the same time.
 //!
 //! A daemon writes the data root's lock, and then kills whoever has the supervisor's. A supervisor takes
-//! its own lock, and then looks whether the other one was written. So one of them sees the other. Daemons
-//! of earlier versions kill nobody, so the supervisor goes on looking. It never takes their lock, which
-//! would keep them from starting.
+//! its own lock, and then looks whether the other one was written. So one of them sees the other. The
+//! supervisor goes on looking, so that it can prepare the handover before it is killed. It never takes the
+//! daemon's lock, which would keep the daemon from starting.
 //!
 //! If a cleaner deletes the supervisor's lock, the supervisor takes a new one. Until then, a daemon finds
 //! it by the deleted file.

@@ -142,7 +142,7 @@ impl Link {
     }
 
     /// Reaches the processes that `shoal log-level` cannot: adopted ones, and starting or replaced
-    /// ones, which are not at the control socket. An older version rejects the request and keeps working.
+    /// ones, which are not at the control socket.
     async fn share_log_filter(&mut self) -> io::Result<()> {
         let filter = log::filter();
         if filter != self.sent_log_filter {
@@ -201,7 +201,7 @@ impl Link {
     pub(super) async fn restore_socket(&mut self, socket: &Path) -> io::Result<()> {
         let new = NewSocket::bind(socket)?;
         let Reply::SendSocket = self.ask(&Request::Listen).await? else {
-            return Err(io::Error::other("the process runs an older version of Shoal"));
+            return Err(io::ErrorKind::InvalidData.into());
         };
         self.is_broken = true;
         new.send(self.channel.stream()).await?;

@@ -55,20 +55,14 @@ fn moving(bench: &Bench) -> Lb {
 }
 
 #[test]
-fn only_an_interface_without_link_headers_loads_their_program_also_after_an_upgrade() {
+fn only_an_interface_without_link_headers_loads_their_program_also_after_a_restart() {
     bench("bare-link", |bench| {
         let mut lb = Lb::open(&bench.config).unwrap();
         assert!(!lb.has_group(ProgramGroup::BareLinks));
         lb.attach_post(&Post { role: Role::OtherExit, ifname: "c1".to_owned() }).unwrap();
         assert!(lb.has_group(ProgramGroup::BareLinks));
         drop(lb);
-        // 0.6.0 leaves the attachment, but no such program.
-        let dir = bench.config.bpf_root.join(format!("v{}", shoal_maps::LAYOUT_VERSION));
-        let mut pins = fs::read_dir(dir).unwrap().map(|pin| pin.unwrap().path());
-        let pin = pins.find(|pin| pin.to_string_lossy().ends_with("-bare_link")).unwrap();
-        fs::remove_file(&pin).unwrap();
         assert!(Lb::open(&bench.config).unwrap().has_group(ProgramGroup::BareLinks));
-        assert!(pin.exists());
     });
 }
 

@@ -125,27 +125,6 @@ fn a_container_listens_on_port_53_of_all_addresses_and_still_resolves_names() {
 }
 
 #[test]
-fn an_earlier_version_completes_its_connections_and_can_take_over_again() {
-    let container = Container::new("earlier");
-    let earlier = Sockets::bind(&container.on(&[]), NAME_SERVER).unwrap();
-    let mut client = container.connect();
-    let (mut accepted, _) = earlier.tcp.accept().unwrap();
-    let names = with_kernel();
-    let mut servers = NameServers::with_sockets([(TASK.to_owned(), copy(&earlier))].into());
-    container.serve(&mut servers, &names);
-    container.assert_resolves();
-    client.write_all(b"q").unwrap();
-    accepted.set_read_timeout(PATIENCE).unwrap();
-    accepted.read_exact(&mut [0]).unwrap();
-
-    assert!(servers.sockets().all(|(key, _)| key != TASK), "it would serve the wrong port");
-    names.end_answers();
-    container.run(|| UdpSocket::bind("0.0.0.0:0")?.send_to(QUERY, NAME_SERVER)).unwrap();
-    earlier.udp.set_read_timeout(PATIENCE).unwrap();
-    assert_eq!(earlier.udp.recv(&mut [0; 512]).unwrap(), QUERY.len());
-}
-
-#[test]
 fn without_the_kernels_program_the_name_server_takes_port_53() {
     let container = Container::new("plain");
     let mut servers = NameServers::default();

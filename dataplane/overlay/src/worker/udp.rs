@@ -67,11 +67,10 @@ impl Socket {
         Socket { uses_gso: !offloads.contains(&Offload::UdpGso), ..self }
     }
 
-    /// Sets whether the kernel reports the outer headers of datagrams. Call it when this engine begins
-    /// to read from the socket. Call it with false before another engine does: an earlier version has
-    /// no room for these reports.
-    pub(crate) fn report_headers(&self, reports: bool) {
-        let on = c_int::from(reports);
+    /// Makes the kernel report the outer headers of datagrams. Call it when this engine begins to read
+    /// from the socket, because a 0.7.0 engine turns the reports off when it pauses.
+    pub(crate) fn report_headers(&self) {
+        let on: c_int = 1;
         let own = match self.dual_stack {
             true => self.set(libc::IPPROTO_IPV6, libc::IPV6_RECVPKTINFO, &on),
             false => self.set(libc::IPPROTO_IP, libc::IP_PKTINFO, &on),

@@ -3,24 +3,19 @@
 //! A socket at 127.0.0.11:53 would keep the container's own programs from listening on port 53 of
 //! all addresses. The translation has no state.
 use aya_ebpf::{
-    bindings::{__sk_buff, BPF_F_CURRENT_NETNS, BPF_F_MARK_MANGLED_0},
-    helpers::generated::{bpf_l4_csum_replace, bpf_sk_lookup_tcp, bpf_sk_release},
+    bindings::{__sk_buff, BPF_F_MARK_MANGLED_0},
+    helpers::generated::bpf_l4_csum_replace,
 };
 
 use crate::{
-    NAME_TABLE,
     message::{ETHERNET, Ends, NAME_SERVER, PORT, UDP, load, store},
     networks,
 };
 
 /// Port of the name server's sockets (`NAME_SERVER_SOCKET` in `shoal-dns`).
 pub(crate) const SOCKET_PORT: u16 = 51;
-/// Number of the name table after another process has taken over.
-const NO_TABLE: u64 = u64::MAX;
 /// IP protocol number (RFC 9293).
 const TCP: u8 = 6;
-/// `BPF_TCP_LISTEN` of `linux/bpf.h`.
-const LISTEN: u32 = 10;
 /// Offsets of the checksums in their headers.
 const UDP_CHECKSUM: u32 = 6;
 const TCP_CHECKSUM: u32 = 16;
@@ -69,41 +64,15 @@ pub(crate) fn translate(skb: *mut __sk_buff, ip: &Ipv4) -> Option<()> {
     if !is_name_server(ip.destination) || u16::from_be_bytes(destination_port) != PORT {
         return None;
     }
-    // The successor may be of an earlier version, whose sockets are at port 53.
-    if *NAME_TABLE.get(0)? == NO_TABLE {
-        return None;
-    }
     let ends =
         Ends { source: ip.source, destination: ip.destination, source_port, destination_port };
     networks(skb, ends)?;
-    // So may the predecessor, which completes its connections.
-    if ip.protocol == TCP && is_connected(skb, ends) {
-        return None;
-    }
     replace(skb, ip, transport + PORT_SIZE, PORT, SOCKET_PORT)
 }
 
 #[inline(always)]
 fn is_name_server(address: [u8; 4]) -> bool {
     u32::from_ne_bytes(address) == u32::from_ne_bytes(NAME_SERVER)
-}
-
-/// Whether a TCP connection has these ends.
-#[inline(always)]
-fn is_connected(skb: *mut __sk_buff, mut ends: Ends) -> bool {
-    let size = size_of::<Ends>() as u32;
-    let namespace = BPF_F_CURRENT_NETNS as u64;
-    // SAFETY: the two ends have the layout of `struct bpf_sock_tuple` for IPv4. The socket is
-    // released once, after its last use.
-    unsafe {
-        let socket = bpf_sk_lookup_tcp(skb.cast(), (&raw mut ends).cast(), size, namespace, 0);
-        if socket.is_null() {
-            return false;
-        }
-        let state = (&raw const (*socket).state).read_volatile();
-        bpf_sk_release(socket.cast());
-        state != LISTEN
-    }
 }
 
 /// Replaces the port at an offset, and corrects the checksum.

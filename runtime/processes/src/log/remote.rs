@@ -1,6 +1,6 @@
 //! The log filter of another process. Every control protocol has the same request and reply for it.
 use crate::Channel;
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use serde::{Deserialize, Serialize};
 use std::{io, path::Path, time::Duration};
 use tokio::{net::UnixStream, time::timeout};
 
@@ -16,7 +16,6 @@ enum Request<'a> {
 #[derive(Deserialize)]
 enum Reply {
     LogFilter(String),
-    Refused(IgnoredAny),
 }
 
 /// Why a process did not report its filter.
@@ -25,9 +24,6 @@ pub enum RemoteError {
     /// Nothing listens on the socket.
     #[error("the process is not running")]
     NotRunning,
-    /// It rejected the request as unknown, and keeps working.
-    #[error("the process runs an older version of Shoal, which cannot change its log level")]
-    OlderVersion,
     /// It hangs, or gets no CPU time.
     #[error("the process did not respond within {} s", REPLY_TIMEOUT.as_secs())]
     Timeout,
@@ -70,7 +66,6 @@ async fn exchange(stream: UnixStream, new: Option<&str>) -> Result<String, Remot
     channel.flush().await?;
     match channel.receive::<Reply>().await? {
         Ok(Reply::LogFilter(filter)) => Ok(filter),
-        Ok(Reply::Refused(IgnoredAny)) => Err(RemoteError::OlderVersion),
         // The parser's message would quote a process that handles hostile input.
         Err(_) => Err(RemoteError::Io(io::ErrorKind::InvalidData.into())),
     }
@@ -91,10 +86,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_that_rejects_the_request_is_reported_as_older() {
+    async fn a_reply_other_than_the_filter_is_an_error() {
         assert_eq!(answered_with(json!({ "LogFilter": "warn" })).await.unwrap(), "warn");
-        let older = answered_with(json!({ "Refused": "byte 12 is not understood" })).await;
-        assert!(matches!(older, Err(RemoteError::OlderVersion)), "{older:?}");
+        let refused = answered_with(json!({ "Refused": "byte 12 is not understood" })).await;
+        assert!(matches!(refused, Err(RemoteError::Io(_))), "{refused:?}");
     }
 
     #[tokio::test]

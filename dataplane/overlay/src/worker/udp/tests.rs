@@ -69,7 +69,7 @@ fn outer_headers_are_set_and_reported_over_both_families() {
     for without in [&[][..], &[Offload::UdpGso]] {
         let (a, b) = (Socket::bind(0).unwrap().without(without), Socket::bind(0).unwrap());
         let (mut batch, mut received) = (Batch::new(), ReceiveBuffer::new());
-        b.report_headers(true);
+        b.report_headers();
         for (own, other) in [("127.0.0.9", "127.0.0.1"), ("::1", "::1")] {
             let [own, other] = [own, other].map(|ip| ip.parse().unwrap());
             let peer = SocketAddr::new(other, b.port().unwrap());
