@@ -14,7 +14,7 @@ use crate::error::{IoContext, RuntimeError};
 use crate::spec::ContainerSpec;
 
 const NAME: &str = "shoal-default";
-/// Docker's profile, which containers started by Shoal 0.4.0 also have. It is never loaded here.
+/// Docker's profile, which is the fallback. It is never loaded here.
 const DOCKER: &str = "docker-default";
 /// The file that the package installs.
 const PROFILE: &str = include_str!("../../../xtask/packaging/apparmor.profile");

@@ -11,17 +11,16 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use rustix::net::{Shutdown, shutdown};
-use shoal_common::{boxed, short_id, spawn};
+use shoal_common::{boxed, spawn};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Mutex, mpsc, watch};
 
-use crate::disk::read_json;
 use crate::error::RuntimeError;
 use crate::info::Stream;
 use crate::lifecycle::Lifecycle;
-use crate::monitor::{read_reply, send, write_frame};
+use crate::monitor::{check_shim, read_reply, send, write_frame};
 use crate::runtime::{Container, Runtime, blocking};
 use crate::wire::{AttachRequest, CHUNK, HEADER, Kind, MAX_CLIENTS, Request, parse_header};
 
@@ -184,17 +183,18 @@ impl Client {
 }
 
 /// Reads the shim's answer.
-async fn accepted(container: &Container, stream: &mut UnixStream) -> Result<(), RuntimeError> {
+async fn accepted(container: &Arc<Container>, stream: &mut UnixStream) -> Result<(), RuntimeError> {
     let Err(error) = read_reply(container, stream).await else { return Ok(()) };
     if !matches!(error, RuntimeError::Shim { .. }) {
         return Err(error);
     }
-    let path = container.dirs.bundle.join("shim.json");
-    let config: Option<serde_json::Value> = blocking(move || read_json(&path)).await?;
-    // A shim of an earlier version was started without this field.
-    if config.is_some_and(|config| config.get("attachments").is_none()) {
-        return Err(RuntimeError::StartedEarlier { id: short_id(container.id()).to_owned() });
-    }
+    let container = Arc::clone(container);
+    blocking(move || refusal(&container, error)).await
+}
+
+/// Why a shim has not accepted a client. Blocks.
+fn refusal(container: &Container, error: RuntimeError) -> Result<(), RuntimeError> {
+    check_shim(container)?;
     let life = container.life.borrow();
     match life.ending || !life.running() {
         true => Err(RuntimeError::NotRunning { id: container.id().to_owned() }),

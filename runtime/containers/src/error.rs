@@ -136,8 +136,8 @@ pub enum RuntimeError {
         /// The state and what to do, in Docker's wording where Docker has one.
         reason: String,
     },
-    /// The container's shim is of an earlier version, which cannot attach clients.
-    #[error("container {id} was started by an earlier version: restart it to attach")]
+    /// The container's shim is too old for exec and attach.
+    #[error("container {id} was started by an earlier version: restart it to use exec and attach")]
     StartedEarlier {
         /// Short id.
         id: String,

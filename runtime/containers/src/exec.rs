@@ -14,7 +14,7 @@ use crate::app_armor;
 use crate::error::{FailedStep, RuntimeError};
 use crate::info::Stream;
 use crate::lost_files;
-use crate::monitor::{read_frame, read_reply, send, write_frame};
+use crate::monitor::{check_shim, failed, read_frame, read_reply, send, write_frame};
 use crate::oci::{Identity, process_object};
 use crate::privileges;
 use crate::process::overlay;
@@ -30,8 +30,8 @@ const QUEUE: usize = 16;
 /// output is then discarded and its input is closed.
 #[derive(Debug)]
 pub struct ExecSession {
-    /// Process id on the host. `None` if the container was started by an earlier version.
-    pub pid: Option<i32>,
+    /// Process id on the host.
+    pub pid: i32,
     /// Standard input and terminal size. It can be cloned and used separately from the output.
     pub input: ExecInput,
     /// Output in order. The channel closes when the process has ended and all output was received.
@@ -108,6 +108,7 @@ impl Runtime {
         let mut request = blocking(move || {
             // The bundle says how the process is confined.
             lost_files::restore(&it.dirs, it.id())?;
+            check_shim(&it)?;
             request(&shared, &it, &spec)
         })
         .await?;
@@ -115,7 +116,9 @@ impl Runtime {
             request.process[PROBE] = true.into();
         }
         let mut stream = send(&container, &Request::Exec(request)).await?;
-        let pid = read_reply(&container, &mut stream).await?;
+        let Some(pid) = read_reply(&container, &mut stream).await? else {
+            return Err(failed(&container, "it did not report the process id".to_owned()));
+        };
         let (read, write) = stream.into_split();
         let (to_output, output) = mpsc::channel(QUEUE);
         let (to_exit, exit) = oneshot::channel();
@@ -231,8 +234,7 @@ fn request(
         env.retain(|entry| entry != "TERM=xterm" || stored.spec.env.contains(entry));
     }
     overlay(&mut env, &spec.env);
-    let controlled = privileges::controls_devices(shared, container)?;
-    let capabilities = privileges::capabilities_of(&stored.spec, controlled)?;
+    let capabilities = privileges::capabilities_of(&stored.spec)?;
     let app_armor = app_armor::for_exec(&container.dirs.bundle)?;
     let identity = Identity { user: &user, capabilities: &capabilities, app_armor };
     let terminal = (spec.tty, spec.terminal_size);

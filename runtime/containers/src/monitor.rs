@@ -265,8 +265,19 @@ fn absent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
 }
 
-/// Reads the answer to a request. For an exec, returns its process id on the host, if the shim sends
-/// it.
+/// Rejects a container whose shim is of 0.1.0. It cannot attach clients, and may lack the device filter
+/// and the translated seccomp filter that confine an exec. Blocks.
+pub(crate) fn check_shim(container: &Container) -> Result<(), RuntimeError> {
+    let config: Option<serde_json::Value> = read_json(&container.dirs.bundle.join("shim.json"))?;
+    match config {
+        // The field is null with cgroup version 1.
+        Some(config) if config.get("device_filter").is_some() => Ok(()),
+        Some(_) => Err(RuntimeError::StartedEarlier { id: short_id(container.id()).to_owned() }),
+        None => Err(RuntimeError::NotRunning { id: container.id().to_owned() }),
+    }
+}
+
+/// Reads the answer to a request. For an exec, returns its process id on the host.
 pub(crate) async fn read_reply(
     container: &Container,
     stream: &mut UnixStream,
@@ -311,7 +322,7 @@ pub(crate) async fn write_frame(
     to.write_all(payload).await
 }
 
-fn failed(container: &Container, reason: String) -> RuntimeError {
+pub(crate) fn failed(container: &Container, reason: String) -> RuntimeError {
     let id = short_id(container.id()).to_owned();
     RuntimeError::Shim { id, reason, log: container.dirs.shim_log() }
 }

@@ -8,11 +8,8 @@ use rustix::thread::{CapabilitySet, capability_is_in_bounding_set};
 use serde_json::{Value, json};
 use shoal_options::{Host, capabilities, seccomp};
 
-use crate::disk::read_json;
 use crate::error::RuntimeError;
-use crate::runtime::{Container, Shared};
 use crate::seccomp as filter;
-use crate::shim::ShimConfig;
 use crate::spec::{ContainerSpec, Seccomp};
 
 /// Contains 1 if SELinux enforces its policy. Does not exist without SELinux.
@@ -20,29 +17,12 @@ const SELINUX: &str = "/sys/fs/selinux/enforce";
 /// Field of an OCI `process` object that gets no seccomp filter. The shim removes it.
 pub(crate) const UNFILTERED: &str = "unfiltered";
 
-/// Whether a running container's cgroup decides which devices it may use. It does not on a host with
-/// cgroup version 2 alone if an earlier version has started the container.
-pub(crate) fn controls_devices(
-    shared: &Shared,
-    container: &Container,
-) -> Result<bool, RuntimeError> {
-    if shared.cgroups.hybrid() {
-        return Ok(true);
-    }
-    let shim: Option<ShimConfig> = read_json(&container.dirs.bundle.join("shim.json"))?;
-    Ok(shim.is_some_and(|shim| shim.device_filter.is_some()))
-}
-
-/// The capabilities of a container's processes. Without device control, only a missing capability
-/// prevents root in a container from accessing the host's disks.
-pub(crate) fn capabilities_of(
-    spec: &ContainerSpec,
-    device_control: bool,
-) -> Result<BTreeSet<String>, RuntimeError> {
+/// The capabilities of a container's processes.
+pub(crate) fn capabilities_of(spec: &ContainerSpec) -> Result<BTreeSet<String>, RuntimeError> {
     if spec.privileged {
         return Ok(all_capabilities());
     }
-    let mut set = capabilities(&spec.cap_add, &spec.cap_drop, device_control)
+    let mut set = capabilities(&spec.cap_add, &spec.cap_drop)
         .map_err(|reason| RuntimeError::Invalid { field: "capabilities", reason })?;
     if spec.cap_add.iter().any(|name| name.eq_ignore_ascii_case("ALL")) {
         set.retain(|name| is_available(name));
@@ -52,7 +32,7 @@ pub(crate) fn capabilities_of(
 
 /// All capabilities that a process on this host can have.
 fn all_capabilities() -> BTreeSet<String> {
-    let all = capabilities(&["ALL".to_owned()], &[], true).unwrap_or_default();
+    let all = capabilities(&["ALL".to_owned()], &[]).unwrap_or_default();
     all.into_iter().filter(|name| is_available(name)).collect()
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn check(spec: &ContainerSpec) -> Result<(), RuntimeError> {
         return invalid("id", format!("{:?} is not 64 hex digits", spec.id));
     }
     check_name(&spec.name)?;
-    capabilities(&spec.cap_add, &spec.cap_drop, true)
+    capabilities(&spec.cap_add, &spec.cap_drop)
         .map_err(|reason| RuntimeError::Invalid { field: "capabilities", reason })?;
     if spec.memory.is_some_and(|m| m < MIN_MEMORY) {
         return invalid("memory limit", "minimum memory limit allowed is 6MB".to_owned());
@@ -265,7 +265,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
     let mut volumes = volumes::attach(&shared.volumes, dirs, spec, &rootfs)?;
     volumes.extend(image_mounts::attach(&shared.images, dirs, spec)?);
     let user = user::resolve_in(&rootfs, &process.user, &spec.groups).map_err(failed)?;
-    let capabilities = privileges::capabilities_of(spec, true)?;
+    let capabilities = privileges::capabilities_of(spec)?;
     let cwd = workdir::make(spec, &process.cwd, &rootfs)?;
     let host_network = spec.netns.as_deref().is_some_and(is_own_network);
     let of_host = if host_network { fs::read_to_string("/etc/hosts").ok() } else { None };

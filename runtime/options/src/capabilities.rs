@@ -51,22 +51,15 @@ const OTHER: [&str; 27] = [
     "CAP_WAKE_ALARM",
 ];
 
-/// The capabilities of a container. `device_control` says whether a cgroup decides which devices
-/// may be opened. Without such a cgroup, the defaults do not allow creating device nodes. The error
-/// is the reason.
-pub fn capabilities(
-    add: &[String],
-    drop: &[String],
-    device_control: bool,
-) -> Result<BTreeSet<String>, String> {
+/// The capabilities of a container. The error is the reason.
+pub fn capabilities(add: &[String], drop: &[String]) -> Result<BTreeSet<String>, String> {
     let all = || DEFAULT.iter().chain(&OTHER).map(|c| (*c).to_owned());
     let mut set: BTreeSet<String> = if drop.iter().any(|c| is_all(c)) {
         BTreeSet::new()
     } else if add.iter().any(|c| is_all(c)) {
         all().collect()
     } else {
-        let defaults = DEFAULT.iter().filter(|c| device_control || **c != "CAP_MKNOD");
-        defaults.map(|c| (*c).to_owned()).collect()
+        DEFAULT.iter().map(|c| (*c).to_owned()).collect()
     };
     if add.iter().any(|c| is_all(c)) {
         set.extend(all());
@@ -100,7 +93,7 @@ mod tests {
 
     fn set(add: &[&str], drop: &[&str]) -> BTreeSet<String> {
         let own = |l: &[&str]| l.iter().map(|s| (*s).to_owned()).collect::<Vec<_>>();
-        capabilities(&own(add), &own(drop), true).unwrap()
+        capabilities(&own(add), &own(drop)).unwrap()
     }
 
     #[test]
@@ -114,13 +107,7 @@ mod tests {
 
     #[test]
     fn an_unknown_capability_is_named() {
-        let e = capabilities(&["FLY".into()], &[], true).unwrap_err();
+        let e = capabilities(&["FLY".into()], &[]).unwrap_err();
         assert_eq!(e, "invalid CapAdd: unknown capability: \"CAP_FLY\"");
-    }
-
-    #[test]
-    fn without_device_control_the_defaults_do_not_allow_device_nodes() {
-        assert!(!capabilities(&[], &[], false).unwrap().contains("CAP_MKNOD"));
-        assert!(capabilities(&["MKNOD".into()], &[], false).unwrap().contains("CAP_MKNOD"));
     }
 }

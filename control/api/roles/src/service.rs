@@ -300,7 +300,7 @@ fn check_process(container: &docker::TaskSpecContainerSpec) -> Verdict {
         })?;
     }
     // Files often drop all capabilities, and add some of the default ones again.
-    let with = |added: &[String]| shoal_options::capabilities(added, &[], true).ok();
+    let with = |added: &[String]| shoal_options::capabilities(added, &[]).ok();
     for name in container.capability_add.iter().flatten() {
         ensure(with(std::slice::from_ref(name)) == with(&[]), || {
             admin_only(format_args!("the capability {name}"))

@@ -101,7 +101,7 @@ pub(crate) struct ShimConfig {
     #[serde(default)]
     pub(crate) nests: Vec<Nest>,
     /// The program of the device control; empty if all devices are allowed. `None` with cgroup
-    /// version 1, and from earlier versions, which had none with version 2.
+    /// version 1.
     #[serde(default)]
     pub(crate) device_filter: Option<Vec<u64>>,
     /// Limits of its cgroup.

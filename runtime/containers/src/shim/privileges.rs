@@ -11,8 +11,7 @@ use std::io;
 use std::path::Path;
 
 use libcontainer::capabilities::drop_privileges;
-use libcontainer::oci_spec::runtime::{LinuxCapabilities, LinuxSeccomp};
-use libcontainer::seccomp::initialize_seccomp;
+use libcontainer::oci_spec::runtime::LinuxCapabilities;
 use libcontainer::syscall::syscall::create_syscall;
 use serde_json::{Value, json};
 
@@ -27,15 +26,8 @@ const NEEDED: [&str; 3] = ["CAP_SYS_ADMIN", "CAP_SETPCAP", "CAP_CHOWN"];
 /// Filter and capabilities that the executor applies.
 #[derive(Clone)]
 pub(super) struct FinalPrivileges {
-    filter: Option<Filter>,
+    filter: Option<Vec<u8>>,
     capabilities: LinuxCapabilities,
-}
-
-#[derive(Clone)]
-enum Filter {
-    Program(Vec<u8>),
-    /// The filter of a container that an earlier version has started.
-    Untranslated(Box<LinuxSeccomp>),
 }
 
 impl FinalPrivileges {
@@ -55,27 +47,22 @@ impl FinalPrivileges {
 
     /// Loads the filter and drops the additional capabilities. An error has the reason.
     pub(super) fn apply(&self) -> Result<(), String> {
-        match &self.filter {
-            Some(Filter::Program(program)) => {
-                load_filter(program).map_err(|e| format!("cannot load the seccomp filter: {e}"))?
-            }
-            Some(Filter::Untranslated(filter)) => {
-                initialize_seccomp(filter).map_err(|e| e.to_string())?;
-            }
-            None => {}
+        if let Some(program) = &self.filter {
+            load_filter(program).map_err(|e| format!("cannot load the seccomp filter: {e}"))?;
         }
         drop_privileges(&self.capabilities, &*create_syscall()).map_err(|e| e.to_string())
     }
 }
 
-fn filter() -> Result<Option<Filter>, Box<dyn Error>> {
+fn filter() -> Result<Option<Vec<u8>>, Box<dyn Error>> {
     match fs::read(program::FILE) {
-        Ok(program) => return Ok(Some(Filter::Program(program))),
+        Ok(program) => return Ok(Some(program)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         Err(e) => return Err(format!("read {}: {e}", program::FILE).into()),
     }
     let container: Value = read_json(Path::new("config.json"))?.ok_or("config.json is missing")?;
-    let filter: Option<LinuxSeccomp> =
-        serde_json::from_value(container["linux"]["seccomp"].clone())?;
-    Ok(filter.map(|filter| Filter::Untranslated(Box::new(filter))))
+    if !container["linux"]["seccomp"].is_null() {
+        return Err("the container was started by an earlier version: restart it".into());
+    }
+    Ok(None)
 }

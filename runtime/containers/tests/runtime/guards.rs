@@ -45,7 +45,7 @@ fn shims_and_exec_helpers_run_a_program_that_cannot_be_changed_also_after_an_upg
     daemon(async {
         let spec = ExecSpec { stdin: true, ..shell("cat") };
         let session = home.runtime().await.exec(&id, spec).await.unwrap();
-        is_sealed(parent_of(session.pid.unwrap()));
+        is_sealed(parent_of(session.pid));
         session.input.close().await.unwrap();
         assert_eq!(finish(session).await.0, 0);
     });

@@ -14,7 +14,7 @@ pub(super) fn convert(
     spec.privileged = host.privileged == Some(true);
     spec.cap_add = host.cap_add.clone().unwrap_or_default();
     spec.cap_drop = host.cap_drop.clone().unwrap_or_default();
-    capabilities(&spec.cap_add, &spec.cap_drop, true).map_err(StandaloneError::Invalid)?;
+    capabilities(&spec.cap_add, &spec.cap_drop).map_err(StandaloneError::Invalid)?;
     spec.masked_paths = host.masked_paths.clone();
     spec.read_only_paths = host.readonly_paths.clone();
     for (name, value) in host.sysctls.iter().flatten() {

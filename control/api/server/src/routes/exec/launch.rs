@@ -15,7 +15,7 @@ use futures_util::{
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use shoal_common::spawn;
-use shoal_containers::{ExecSession, RuntimeError, Stream, TerminalSize};
+use shoal_containers::{ExecSession, RuntimeError, Stream};
 use std::{collections::BTreeMap, future::ready, sync::Arc};
 use tokio::{io::AsyncWriteExt, sync::oneshot};
 
@@ -42,16 +42,7 @@ impl Launch {
         self.publish(&format!("exec_start: {}", spec.cmd.join(" ")), None);
         match self.ctx.runtime.exec(&self.plan.container, spec.clone()).await {
             Ok(session) => {
-                // A container keeps the shim that started it, and shims of earlier versions ignore
-                // the size in the specification. Clients can resize the terminal only after this.
-                if let Some(TerminalSize { rows, columns }) = spec.terminal_size
-                    && spec.tty
-                    && let Err(e) = session.input.resize(rows, columns).await
-                {
-                    tracing::debug!(error = %e, exec = self.id, "cannot set its terminal's size");
-                }
-                let pid = session.pid.unwrap_or(0);
-                self.execs.set(&self.id, Phase::Running(session.input.clone(), pid));
+                self.execs.set(&self.id, Phase::Running(session.input.clone(), session.pid));
                 Ok(session)
             }
             Err(e) => {

@@ -41,7 +41,7 @@ pub(super) fn container(spec: &docker::TaskSpecContainerSpec) -> Verdict {
     unsupported(!["", "default"].contains(&isolation.as_str()), "ContainerSpec.Isolation")?;
     let list = |list: &Option<Vec<String>>| list.clone().unwrap_or_default();
     let (add, drop) = (list(&spec.capability_add), list(&spec.capability_drop));
-    of("", capabilities(&add, &drop, true).map(std::mem::drop))?;
+    of("", capabilities(&add, &drop).map(std::mem::drop))?;
     if let Some(asked) = &spec.privileges {
         privileges::privileges(asked)?;
     }
