@@ -120,7 +120,7 @@ groups:
           description: "Its overlay packets are late. Look for a lack of CPU time, memory or bandwidth."
 
       - alert: ShoalPeerSilent
-        expr: max by (instance, peer) (shoal_overlay_peer_silent unless on (instance) shoal_overlay_overloaded == 1) == 1
+        expr: max by (instance, peer) (shoal_overlay_peer_unresponsive unless on (instance) shoal_overlay_overloaded == 1) == 1
         for: 1m
         labels: { severity: warning }
         annotations:

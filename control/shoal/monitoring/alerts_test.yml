@@ -14,9 +14,9 @@ tests:
         values: "0 2x10"
       - series: 'shoal_findings{job="shoal", instance="a", severity="notice"}'
         values: "3x20"
-      - series: 'shoal_overlay_peer_silent{instance="a", peer="b"}'
+      - series: 'shoal_overlay_peer_unresponsive{instance="a", peer="b"}'
         values: "0 1x10"
-      - series: 'shoal_overlay_peer_silent{instance="c", peer="b"}'
+      - series: 'shoal_overlay_peer_unresponsive{instance="c", peer="b"}'
         values: "0 1x10"
       - series: 'shoal_overlay_overloaded{instance="c"}'
         values: "0 1x10"
