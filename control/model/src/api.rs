@@ -105,12 +105,12 @@ pub struct NewLogFilter {
     pub filter: String,
 }
 
-/// `GET` and `POST format`. A client uses a plain number, since the daemon may know more formats.
+/// `GET format`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct FormatSetting<F> {
+pub struct FormatSetting {
     /// The data format of the cluster's state.
-    pub format: F,
+    pub format: u32,
 }
 
 /// One node's response to `GET ended-logs/SERVICE`.

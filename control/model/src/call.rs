@@ -20,8 +20,6 @@ pub enum ControlCall {
         /// Secrets to replace.
         rotate: Rotations,
     },
-    /// Migrates the state to a data format.
-    SetFormat(crate::DataFormat),
     /// Changes a node's settings.
     UpdateNode {
         /// Id of the node.

@@ -186,7 +186,7 @@ pub use sharing::{NodeAbilities, PlacementGroup, SharedNetwork};
 pub use sites::{MAX_SITES, NodeSite, SAME_SITE, SiteDistance, SiteId, Sites};
 pub use state::{
     ApplyError, Change, DataFormat, MAX_NAMED_SERVICES, MAX_RECORD_SIZE, Object, ObjectKind,
-    Record, RecordError, RecordKind, State, StateSnapshot, UnknownFormat,
+    Record, RecordError, RecordKind, State, StateSnapshot,
 };
 pub use table_list::{TableEntry, TableList};
 pub use task::{

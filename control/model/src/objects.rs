@@ -237,7 +237,8 @@ pub struct NodeDescription {
     /// Mount points of its network file systems. A node with many reports only some.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub network_mounts: Vec<String>,
-    /// The newest data format that it reads as a manager. 0: one before 7.
+    /// The newest data format that it reads as a manager. 0: one before 7. A 0.7.0 leader does not
+    /// promote a node without it.
     #[serde(default)]
     pub data_format: u32,
     /// The privileges and devices that it has and its daemon allows to tasks, in order.

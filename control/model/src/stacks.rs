@@ -17,8 +17,8 @@ pub use content::{Condition, MountRecord, Prerequisite, RevisionContent, Revisio
 pub use declared_calls::{DECLARED_CALLS, DeclaredCalls};
 pub use report::{Difference, DifferenceKind, RevisionReport};
 pub use running::{running_content, running_stacks, services_of};
-pub use stored::{CONTENTS, GRANTS, HISTORIES, Parts, RECORD_KINDS, USES, Uses, of_project};
-pub use stored::{all_histories, forget_all, history, retained_images, uses};
+pub use stored::{CONTENTS, GRANTS, HISTORIES, Parts, USES, Uses, of_project};
+pub use stored::{all_histories, history, retained_images, uses};
 
 use crate::{DependencyKind, Timestamp, access::Permit};
 use serde::{Deserialize, Serialize};

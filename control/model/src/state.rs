@@ -8,7 +8,7 @@ mod records;
 mod stored;
 
 pub use change::{ApplyError, Change, MAX_NAMED_SERVICES};
-pub use format::{DataFormat, UnknownFormat};
+pub use format::DataFormat;
 pub use object::{Object, ObjectKind};
 pub use records::{MAX_RECORD_SIZE, Record, RecordError, RecordKind};
 pub use stored::StateSnapshot;

@@ -20,24 +20,20 @@ const CONFIG: &str = "set by the release";
 /// will be used.
 const TWENTY_YEARS: &str = "175200h";
 
-/// Returns the path of the archive for a version of the format. It contains a data directory,
-/// `data`, and the API responses of the daemon that wrote it, `said.json`. An archive that is missing
-/// is made by the program `SHOAL_RELEASED`.
-fn archive(version: u32) -> PathBuf {
-    archive_named(&format!("version-{version}"), version)
-}
-
-fn archive_named(name: &str, version: u32) -> PathBuf {
+/// Returns the path of an archive. It contains a data directory, `data`, and the API responses of the
+/// daemon that wrote it, `said.json`. An archive that is missing is made by the program
+/// `SHOAL_RELEASED`.
+fn archive(name: &str) -> PathBuf {
     let name = format!("released/{name}.tar.gz");
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
     if let Some(program) = env::var_os("SHOAL_RELEASED").filter(|_| !archive.exists()) {
-        record(Path::new(&program), version, &archive);
+        record(Path::new(&program), &archive);
     }
     archive
 }
 
 /// Creates an archive with the program of a release.
-fn record(program: &Path, version: u32, archive: &Path) {
+fn record(program: &Path, archive: &Path) {
     let cluster = Cluster::builder().without_daemons().start().unwrap();
     let node = cluster.node(0);
     node.start_daemon_of(program).unwrap();
@@ -70,10 +66,6 @@ fn record(program: &Path, version: u32, archive: &Path) {
         Ok(())
     })
     .unwrap();
-    // Since format 6, a release can write more than one format.
-    if version >= 6 {
-        node.shoal(&["swarm", "format", &version.to_string()]).unwrap().ok().unwrap();
-    }
     let recorded: BTreeMap<_, Value> =
         PATHS.iter().map(|path| (path, cluster.object(path).unwrap())).collect();
     file("said.json", &serde_json::to_string_pretty(&recorded).unwrap());
@@ -114,48 +106,53 @@ fn lost(at: &str, before: &Value, now: &Value) -> Vec<String> {
 
 #[test]
 fn a_directory_of_version_1_is_opened_with_all_that_is_in_it() {
-    open(&archive(1));
+    open(&archive("version-1"));
 }
 
 #[test]
 fn a_directory_of_version_3_is_opened_with_all_that_is_in_it() {
-    open(&archive(3));
+    open(&archive("version-3"));
 }
 
 #[test]
 fn a_directory_of_version_4_is_opened_with_all_that_is_in_it() {
-    open(&archive(4));
+    open(&archive("version-4"));
 }
 
 #[test]
 fn a_directory_of_version_5_is_opened_with_all_that_is_in_it() {
-    open(&archive(5));
+    open(&archive("version-5"));
 }
 
 #[test]
 fn a_directory_of_version_6_is_opened_with_all_that_is_in_it() {
-    assert_eq!(open(&archive(6)), "6");
+    open(&archive("version-6"));
 }
 
 #[test]
 fn a_directory_of_version_7_is_opened_with_all_that_is_in_it() {
-    assert_eq!(open(&archive(7)), "7");
+    open(&archive("version-7"));
 }
 
 /// This release added fields to format 7.
 #[test]
 fn a_directory_of_release_0_5_is_opened_with_all_that_is_in_it() {
-    assert_eq!(open(&archive_named("release-0.5.0", 7)), "7");
+    open(&archive("release-0.5.0"));
 }
 
 /// This release added fields to format 7, too.
 #[test]
 fn a_directory_of_release_0_6_is_opened_with_all_that_is_in_it() {
-    assert_eq!(open(&archive_named("release-0.6.0", 7)), "7");
+    open(&archive("release-0.6.0"));
 }
 
-/// Returns the format that the cluster has afterwards.
-fn open(archive: &Path) -> String {
+/// This release starts a cluster in format 6, and the archive has that format.
+#[test]
+fn a_directory_of_release_0_7_is_opened_with_all_that_is_in_it() {
+    open(&archive("release-0.7.0"));
+}
+
+fn open(archive: &Path) {
     let cluster = Cluster::builder().clients(1).without_daemons().start().unwrap();
     let node = cluster.node(0);
     let mut tar = Command::new("tar");
@@ -192,5 +189,5 @@ fn open(archive: &Path) -> String {
     scene.docker(&["service", "rollback", "-d", "rel-idle"]);
     let env = "{{.Spec.TaskTemplate.ContainerSpec.Env}}";
     assert_eq!(scene.docker(&["service", "inspect", "-f", env, "rel-idle"]), "[A=1]");
-    node.shoal(&["swarm", "format"]).unwrap().ok().unwrap()
+    assert_eq!(node.shoal(&["swarm", "format"]).unwrap().ok().unwrap(), "7");
 }

@@ -20,10 +20,7 @@ mod tokens;
 pub use fields::FIELDS;
 pub use grants::{application_path, grants, may_lead_to};
 pub use scope::{STACK_LABEL, Scope};
-pub use tokens::{
-    TokenError, are_tokens_used, authenticate, change_tokens, check_token, forget_removed_tokens,
-    mint,
-};
+pub use tokens::{TokenError, are_tokens_used, authenticate, change_tokens, check_token, mint};
 
 /// Why a deployer may not do something. It names fields and objects, and quotes no other values.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

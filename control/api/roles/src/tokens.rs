@@ -83,12 +83,6 @@ pub fn are_tokens_used(state: &State) -> bool {
     !TOKENS.all(state).is_empty()
 }
 
-/// The changes that delete what is kept of removed tokens.
-pub fn forget_removed_tokens(state: &State) -> Vec<Change> {
-    let removed = TOKENS.entries(state).into_iter().filter(|(_, token)| token.is_removed);
-    removed.flat_map(|(name, _)| TOKENS.remove(state, name)).collect()
-}
-
 /// The changes for a user's call.
 ///
 /// # Errors

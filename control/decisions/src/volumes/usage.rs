@@ -15,7 +15,7 @@ use shoal_model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// By the volume's name. Like all records about stacks, they go with a return to data format 6.
+/// By the volume's name.
 const USAGES: RecordKind<Usage> = RecordKind::new("stack-volumes");
 /// The programs and the services that a record keeps for one stack. Later ones are left out.
 const MAX_REMEMBERED: usize = 32;

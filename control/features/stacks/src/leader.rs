@@ -13,7 +13,7 @@ use shoal_manager::{
     feature::{ManagerPart, NewTerm, Reply},
 };
 use shoal_model::{
-    Change, ControlCall, ControlError, DataFormat, ErrorKind, Finding, State, Timestamp,
+    Change, ControlCall, ControlError, Finding, State, Timestamp,
     stacks::{LeaseAction, StackCall},
 };
 use std::{sync::Arc, time::Duration};
@@ -103,9 +103,6 @@ impl Leader {
             return Ok(json!({}).to_string());
         }
         let mut ledger = self.ledger.lock().await;
-        if matches!(call.action, LeaseAction::Acquire(_)) {
-            enable_records(manager).await?;
-        }
         self.called.notify_one();
         apply(manager, |state| ledger.handle_call(state, call, self.now())).await?;
         let response = manager.store().read(|state| match call.action {
@@ -116,19 +113,6 @@ impl Leader {
         });
         Ok(response?.to_string())
     }
-}
-
-/// A new cluster has no records on its first day. If it cannot get them, clients deploy without a lease.
-async fn enable_records(manager: &Manager) -> Result<(), ControlError> {
-    let lacks_records = || manager.store().read(State::format) == DataFormat::V6;
-    if lacks_records()
-        && let Err(error) = manager.store().set_format(DataFormat::V7).await
-        && lacks_records()
-    {
-        let text = format!("the cluster cannot switch to data format 7: {error}");
-        return Err(ControlError::new(ErrorKind::Unimplemented, text));
-    }
-    Ok(())
 }
 
 async fn apply(

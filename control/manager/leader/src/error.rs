@@ -116,9 +116,6 @@ impl From<ManagerError> for ControlError {
 pub(crate) fn from_store(error: StoreError) -> ControlError {
     match error {
         StoreError::Refused(rejected) => apply_error(rejected),
-        StoreError::Format(_) => {
-            ControlError::new(ErrorKind::FailedPrecondition, error.to_string())
-        }
         StoreError::TooLarge { .. } => invalid(error),
         StoreError::NotLeader { .. } | StoreError::NoLeader => no_leader(),
         StoreError::Interrupted => unconfirmed("this manager lost leadership meanwhile"),

@@ -20,13 +20,11 @@
 //! | `marks` | tells nodes the generations of their volumes |
 //! | `polls` | calls nodes for the features' tasks ([`crate::feature`]) |
 //! | `rotation` | rotates the root CA |
-//! | `format` | migrates the state to the newest data format |
 //!
 //! The assignment publisher and the nodes' sessions are in [`crate::sessions`], and the tasks for the HTTP
 //! proxy in [`crate::http`].
 
 mod callees;
-pub(crate) mod format;
 mod lateness;
 mod moves;
 pub(crate) mod polls;
@@ -174,6 +172,7 @@ async fn start(
 ) -> Result<Arc<Term>, ManagerError> {
     let store = shared.store.clone();
     // All entries from before this term are applied already: `Leadership::ours` is set only then.
+    store.migrate().await?;
     edit::all(&store, |state| first_changes(state, shared, first)).await?;
     let no_cluster = || ManagerError::NoCluster(shared.dir.display().to_string());
     let (cluster, nodes, tasks) =
@@ -232,7 +231,6 @@ async fn start(
     });
     let members = RaftMembers { store: store.clone(), node_id: shared.node_id.clone() };
     supervisor.start("Raft membership", members, RaftMembers::run);
-    supervisor.start("data format", store.clone(), format::run);
     let rotator = RootRotator { store: store.clone(), sessions: sessions.clone() };
     supervisor.start("root CA rotation", rotator, RootRotator::run);
     let reports = Arc::new(Mutex::new(reports));

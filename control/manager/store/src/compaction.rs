@@ -99,13 +99,7 @@ pub(crate) async fn run(
         };
         let config = replica.cluster_compaction().or(default);
         let offset = config.offset(rank, managers);
-        // No entry of another data format may stay in the log.
-        let format_start =
-            Some(replica.format_start()).filter(|start| *start <= applied).unwrap_or(0);
-        let keep = if purged < format_start { 0 } else { config.keep };
-        let config = CompactionConfig { keep, ..config };
-        let is_due = snapshot < format_start || config.is_snapshot_due(applied, snapshot, offset);
-        if is_due && requested_at != Some(snapshot) {
+        if config.is_snapshot_due(applied, snapshot, offset) && requested_at != Some(snapshot) {
             requested_at = Some(snapshot);
             if raft.trigger().snapshot().await.is_err() {
                 return;

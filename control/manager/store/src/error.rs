@@ -11,9 +11,6 @@ use std::{error::Error, path::PathBuf, time::Duration};
 /// Why the store could not be opened, or a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// A manager or the state does not fit a data format.
-    #[error(transparent)]
-    Format(#[from] crate::FormatError),
     /// The state refused the proposal; nothing of it was applied.
     #[error(transparent)]
     Refused(#[from] ApplyError),

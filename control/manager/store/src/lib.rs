@@ -77,7 +77,6 @@ mod writer_tests;
 pub use backup::{Backup, BackupError, SealedBackup};
 pub use config::StoreConfig;
 pub use error::{DiskError, StoreError};
-pub use format::FormatError;
 pub use keys::{KeyError, Keys, UnlockKey};
 pub use leadership::Leadership;
 pub use members::Member;

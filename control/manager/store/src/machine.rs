@@ -21,10 +21,7 @@ use shoal_model::{ApplyError, DataFormat, State, StateSnapshot};
 use std::{
     io::{self, BufRead as _, BufReader, Cursor, Write as _},
     ops::Bound,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
 };
 use tokio::sync::watch;
 
@@ -34,8 +31,8 @@ const LEVEL: i32 = 1;
 /// Bytes of entries that [`state_with_uncommitted`] reads at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// The line before a state of format 7. Earlier versions would drop the records without a word. At
-/// this they stop, and quote it in their error.
+/// The line before a state of format 7. It stops releases before 0.4.0, which would drop the records.
+/// Later ones compare the exact text, so it cannot change.
 const FORMAT_7: &str =
     "\"data format 7: run `shoal swarm format 6` with the later version first\"\n";
 
@@ -46,19 +43,13 @@ pub(crate) struct Replica {
     /// The state's compaction settings. A separate copy, so that reading them does not wait for a
     /// reader of the state.
     compaction: Mutex<ClusterCompaction>,
-    /// See [`crate::Store::format_start`].
-    format_start: AtomicU64,
 }
 
 impl Replica {
     fn new(state: State) -> Replica {
         let version = watch::Sender::new(state.version);
         let compaction = Mutex::new(ClusterCompaction::of(&state));
-        Replica { state: RwLock::new(state), version, compaction, format_start: AtomicU64::new(0) }
-    }
-
-    pub(crate) fn format_start(&self) -> u64 {
-        self.format_start.load(Ordering::Acquire)
+        Replica { state: RwLock::new(state), version, compaction }
     }
 
     /// The compaction settings of the cluster's specification.
@@ -136,17 +127,7 @@ impl Machine {
                 Vec::new()
             }
             EntryPayload::Normal(_) => self.replica.write(|state| {
-                let apply = |transaction: Transaction| {
-                    let before = state.format();
-                    // A proposal that a return has overtaken is refused, but is in the log.
-                    let is_foreign = transaction.changes.iter().any(|one| one.format() > before);
-                    let result = transaction.apply(state);
-                    if is_foreign || state.format() != before {
-                        self.replica.format_start.store(entry.log_id.index + 1, Ordering::Release);
-                    }
-                    result
-                };
-                transactions.into_iter().map(apply).collect()
+                transactions.into_iter().map(|transaction| transaction.apply(state)).collect()
             }),
         })
     }

@@ -73,7 +73,6 @@ impl Store {
         let id = manager_id(node_id)?;
         let _one = self.membership_lock().await;
         self.must_lead()?;
-        self.check_format_of(node_id, addr).await?;
         self.set_addr(id, addr).await?;
         if self.metrics().membership_config.membership().voter_ids().any(|voter| voter == id) {
             return self.wait_until_committed().await;

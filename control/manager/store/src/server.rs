@@ -50,7 +50,7 @@ impl Store {
             }
             RaftCall::Format => {
                 caller.expect_caller(caller.decode(request)?)?;
-                caller.encode(&self.format_report())
+                caller.encode(&crate::format::FormatReport::OWN)
             }
             RaftCall::Append => {
                 let request: AppendEntriesRequest<Types> = caller.decode(request)?;

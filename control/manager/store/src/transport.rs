@@ -23,7 +23,8 @@ pub enum RaftCall {
     Snapshot,
     /// Measures the round trip, and keeps the connection open.
     Ping,
-    /// Asks which data formats a manager reads, and whether it has rewritten its files.
+    /// Asks which data formats a manager reads. Only a 0.7.0 leader sends it, and it admits no
+    /// manager without an answer.
     Format,
 }
 

@@ -3,15 +3,13 @@ use super::{
     History, MountRecord, Outline, Revision, RevisionContent, RevisionNumber, running_stacks,
 };
 use crate::{
-    Change, MAX_RECORD_SIZE, ObjectKind, RecordError, RecordKind, State,
+    Change, MAX_RECORD_SIZE, RecordError, RecordKind, State,
     binds::{FilesImage, mounts_of},
     docker,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The names of all record kinds about stacks start with this.
-pub const RECORD_KINDS: &str = "stack-";
 /// By the stack's name.
 pub const HISTORIES: RecordKind<History> = RecordKind::new("stack-histories");
 /// The host paths and foreign volumes that an admin has deployed each stack with. Its deployers may
@@ -151,15 +149,4 @@ pub fn retained_images(state: &State) -> Result<BTreeSet<String>, RecordError> {
         images.extend(revisions.flat_map(|revision| revision.content.images));
     }
     Ok(images)
-}
-
-/// Removes all histories if only they keep the cluster from returning to data format 6.
-pub fn forget_all(state: &State) -> Vec<Change> {
-    if !state.kinds_beyond_format_6().iter().all(|kind| kind.starts_with(RECORD_KINDS)) {
-        return Vec::new();
-    }
-    let mut ids = Vec::from_iter(state.records.keys().filter(|id| id.starts_with(RECORD_KINDS)));
-    // The changes may be applied in batches, and no history may outlive its parts.
-    ids.sort_by_key(|id| HISTORIES.touched(state, ObjectKind::Record, id).is_none());
-    ids.into_iter().map(|id| Change::Delete(ObjectKind::Record, id.clone())).collect()
 }

@@ -2,15 +2,12 @@
 //!
 //! Format 6 has no records, and keeps three kinds as hidden secrets. A migration is one small change,
 //! by which each manager converts its own state. So it is atomic, however many objects there are.
+//! This release never proposes the return to format 6, but applies it: a stored log may contain one, and
+//! a 0.7.0 leader can still propose one.
 
 use super::{ApplyError, Change, Object, ObjectKind, Record, State};
 use crate::{Content, Dependency, DependencyKind, Meta};
-use serde::{Deserialize, Serialize};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// Id of the record that exists from format 7 on, and has the format's number.
 const FORMAT: &str = "store/format";
@@ -22,11 +19,10 @@ const AS_SECRETS: [(&str, &str); 3] = [
     ("http-containers", "shoal/containers/"),
 ];
 
-/// The formats that this version can write.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(try_from = "u32", into = "u32")]
+/// The formats that a state can have. Older stored states are read as format 6.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DataFormat {
-    /// Managers of 0.3.0 read it.
+    /// It has no records.
     V6 = 6,
     /// It has records.
     V7 = 7,
@@ -35,23 +31,6 @@ pub enum DataFormat {
 impl DataFormat {
     /// The newest one.
     pub const NEWEST: DataFormat = DataFormat::V7;
-}
-
-/// The number is that of no [`DataFormat`].
-#[derive(Debug, thiserror::Error)]
-#[error("this version writes the data formats 6 and 7, not {0}")]
-pub struct UnknownFormat(u32);
-
-impl TryFrom<u32> for DataFormat {
-    type Error = UnknownFormat;
-
-    fn try_from(number: u32) -> Result<DataFormat, UnknownFormat> {
-        match number {
-            6 => Ok(DataFormat::V6),
-            7 => Ok(DataFormat::V7),
-            _ => Err(UnknownFormat(number)),
-        }
-    }
 }
 
 impl From<DataFormat> for u32 {
@@ -63,18 +42,6 @@ impl From<DataFormat> for u32 {
 impl fmt::Display for DataFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", u32::from(*self))
-    }
-}
-
-impl Change {
-    /// The first format whose managers can decode it.
-    pub fn format(&self) -> DataFormat {
-        match self {
-            Change::Put(Object::Record(_)) | Change::Delete(ObjectKind::Record, _) => {
-                DataFormat::V7
-            }
-            _ => DataFormat::V6,
-        }
     }
 }
 
@@ -96,10 +63,9 @@ impl State {
         }
     }
 
-    /// The kinds of its records that format 6 cannot keep.
-    pub fn kinds_beyond_format_6(&self) -> BTreeSet<&str> {
-        let ids = self.records.keys().filter(|id| *id != FORMAT && secret_name(id).is_none());
-        ids.filter_map(|id| id.split('/').next()).collect()
+    /// Whether format 6 can keep all its records.
+    fn fits_format_6(&self) -> bool {
+        self.records.keys().all(|id| id == FORMAT || secret_name(id).is_some())
     }
 
     /// Refuses a change that was made for the other format, and a return that would lose records.
@@ -113,7 +79,7 @@ impl State {
                 (ObjectKind::Record, &one.id, one.id == FORMAT || has_records())
             }
             Change::Delete(ObjectKind::Record, id) if id == FORMAT => {
-                (ObjectKind::Record, id, self.kinds_beyond_format_6().is_empty())
+                (ObjectKind::Record, id, self.fits_format_6())
             }
             Change::Delete(ObjectKind::Record, id) => (ObjectKind::Record, id, has_records()),
             _ => return Ok(()),

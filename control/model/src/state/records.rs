@@ -25,8 +25,8 @@ pub struct Record {
 /// Why a record cannot be read or written. Each has its id, and nothing of its content.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
-    /// The cluster still allows managers that have no records.
-    #[error("{0} needs data format 7: upgrade all managers, and run `shoal swarm format 7`")]
+    /// No leader has migrated the state yet.
+    #[error("{0} needs data format 7: upgrade the leader")]
     EarlierFormat(String),
     /// See [`MAX_RECORD_SIZE`].
     #[error("{0} must be under {MAX_RECORD_SIZE} bytes")]

@@ -168,7 +168,7 @@ fn a_root_certificate_near_its_end_is_replaced() {
 
 #[test]
 fn a_token_that_expires_soon_is_named_until_it_is_removed() {
-    // A token changes the data format, so this does not use the shared cluster.
+    // A cluster remembers its removed tokens, so this does not use the shared one.
     let cluster = Cluster::builder().swarm().start().unwrap();
     let node = cluster.node(0);
     sh(node, "shoal token create brief --role admin --expires 1h");

@@ -1,5 +1,5 @@
-//! Upgrades in data format 7, with certificates that the earlier release has made.
-use super::{MANAGERS, start, swarm, whole};
+//! The migration to data format 7 among managers of two versions, with certificates that the earlier release has made.
+use super::{MANAGERS, make_leader, start, swarm, whole};
 use anyhow::ensure;
 use shoal_tests::{Cluster, Node, Outcome, WEB_IMAGE, earlier_program, patiently, wait_for};
 use std::{fs, path::Path};
@@ -50,18 +50,20 @@ fn add_site(cluster: &Cluster, name: &str) -> String {
 }
 
 #[test]
-fn certificates_in_format_7_outlast_an_upgrade_and_the_way_back() {
-    let Some(earlier) = earlier_program("an upgrade in data format 7") else { return };
+fn certificates_outlast_the_migration_to_format_7_and_the_way_back() {
+    let Some(earlier) = earlier_program("the migration to data format 7") else { return };
     let earlier = Some(earlier.as_path());
     let cluster = swarm([earlier; MANAGERS]);
     let run = |line: &str| shoal(cluster.node(0), line).ok().unwrap();
     let site = |name: &str| add_site(&cluster, name);
-    run("swarm format 7");
     run("http enable --ca own");
     let old = site("old");
-    (0..MANAGERS).for_each(|index| restart(&cluster, index, None));
+    assert_eq!(run("swarm format"), "6");
+    restart(&cluster, 1, None);
+    make_leader(&cluster, [earlier, None, earlier], 1);
     let new = site("new");
-    (0..MANAGERS).for_each(|index| restart(&cluster, index, earlier));
+    assert_eq!(run("swarm format"), "7");
+    restart(&cluster, 1, earlier);
     site("back");
     assert_eq!([old, new], ["old", "new"].map(|name| certificate(&cluster, name)));
     assert_eq!(run("swarm format"), "7");

@@ -5,9 +5,7 @@ use shoal_model::{
     State, Timestamp,
     access::{Permit, TOKENS, TokenCall, TokenRole},
 };
-use shoal_roles::{
-    TokenError, are_tokens_used, authenticate, change_tokens, forget_removed_tokens, mint,
-};
+use shoal_roles::{TokenError, are_tokens_used, authenticate, change_tokens, mint};
 
 fn create(state: &mut State, permit: Permit, seed: u8) -> Result<String, String> {
     let (token, text) = mint(permit, &[seed; 32]);
@@ -37,11 +35,7 @@ fn a_token_works_until_it_expires_or_is_removed_and_its_name_does_not_revive_it(
     assert!(are_tokens_used(&state));
     let next = create(&mut state, permit(), 8).unwrap();
     assert_eq!(authenticate(&state, &text, NOW), Err(TokenError::Unknown));
-    assert!(authenticate(&state, &next, NOW).is_ok() && forget_removed_tokens(&state).is_empty());
-    remove(&mut state, "ci");
-    let forgotten = forget_removed_tokens(&state);
-    apply(&mut state, forgotten);
-    assert!(state.kinds_beyond_format_6().is_empty());
+    assert!(authenticate(&state, &next, NOW).is_ok());
 }
 
 #[test]

@@ -118,10 +118,6 @@ impl Swarm for MemorySwarm {
                 ErrorKind::FailedPrecondition,
                 format!("no node of a cluster in memory has a volume {name}"),
             )),
-            ControlCall::SetFormat(_) => Err(ControlError::new(
-                ErrorKind::FailedPrecondition,
-                "a cluster in memory stores no data",
-            )),
             ControlCall::Standby(_)
             | ControlCall::Backup(_)
             | ControlCall::Alert(_)

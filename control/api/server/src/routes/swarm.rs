@@ -21,7 +21,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::json;
 use shoal_labels::Place;
 use shoal_model::{
-    Availability, ControlCall, ControlError, DataFormat, ErrorKind, Rotations,
+    Availability, ControlCall, ControlError, ErrorKind, Rotations,
     api::FormatSetting,
     borrowed_labels,
     docker::{self, NodeSpecAvailabilityEnum as AvailabilityEnum},
@@ -36,7 +36,7 @@ pub(super) fn routes() -> Router<ApiContext> {
         .route("/swarm/update", post(update))
         .route("/swarm/unlockkey", get(unlock_key))
         .route("/swarm/unlock", post(unlock))
-        .route("/shoal/format", get(data_format).post(set_format))
+        .route("/shoal/format", get(data_format))
         .route("/shoal/backup", post(backup).get(backup_by_get))
 }
 
@@ -147,14 +147,8 @@ async fn unlock(State(ctx): State<ApiContext>, body: Body) -> Answer {
 
 /// The data format of the cluster's state. Not part of Docker's API.
 async fn data_format(State(ctx): State<ApiContext>) -> Answer {
-    let format = ctx.read(|state| state.format())?;
+    let format = ctx.read(|state| state.format().into())?;
     Ok(ok(json!(FormatSetting { format })))
-}
-
-async fn set_format(State(ctx): State<ApiContext>, body: Body) -> Answer {
-    let FormatSetting::<DataFormat> { format } = params::json(body).await?;
-    ctx.swarm.call(ControlCall::SetFormat(format)).await?;
-    Ok(done())
 }
 
 /// A backup of the cluster's state, in Shoal's own format. Not part of Docker's API.
@@ -163,11 +157,11 @@ async fn backup(State(ctx): State<ApiContext>) -> Answer {
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], content).into_response())
 }
 
-/// The request of earlier clients. Policies allow every `GET` to those who may only look, and a backup
-/// has all secrets.
+/// For scripts that download a backup. A plugin's policy may allow every `GET` to those who may only
+/// look, and a backup has all secrets.
 async fn backup_by_get(State(ctx): State<ApiContext>) -> Answer {
     if !ctx.authorization.plugins().is_empty() {
-        let text = "with an authorization plugin, a backup is made by POST: upgrade the client";
+        let text = "with an authorization plugin, a backup must be requested by POST";
         return Err(ApiError::new(StatusCode::FORBIDDEN, text));
     }
     backup(State(ctx)).await

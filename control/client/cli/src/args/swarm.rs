@@ -12,13 +12,8 @@ pub enum SwarmCommand {
     Backup(SwarmBackup),
     /// Display and rotate the root CA
     Ca(SwarmCa),
-    /// Display or change the data format of the swarm's state
-    Format {
-        /// Format to switch to: 7 is selected automatically a day after all managers are upgraded;
-        /// 6 is for managers that cannot read 7
-        #[arg(value_parser = clap::value_parser!(u32).range(6..=7))]
-        number: Option<u32>,
-    },
+    /// Display the data format of the swarm's state
+    Format,
     /// Initialize a swarm
     Init(SwarmInit),
     /// Join a swarm as a node and/or manager

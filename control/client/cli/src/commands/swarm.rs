@@ -21,7 +21,7 @@ pub(crate) async fn run(client: &Client, command: SwarmCommand) -> CliResult<()>
             Err(CliError::usage("only a binary that contains the daemon can restore a backup"))
         }
         SwarmCommand::Ca(args) => ca::run(client, args).await,
-        SwarmCommand::Format { number } => data_format(client, number).await,
+        SwarmCommand::Format => data_format(client).await,
         SwarmCommand::Init(init) => self::init(client, init).await,
         SwarmCommand::Join(join) => self::join(client, join).await,
         SwarmCommand::JoinToken { role, quiet, rotate } => {
@@ -39,23 +39,9 @@ pub(crate) async fn run(client: &Client, command: SwarmCommand) -> CliResult<()>
     }
 }
 
-async fn data_format(client: &Client, number: Option<u32>) -> CliResult<()> {
-    let Some(number) = number else {
-        let FormatSetting::<u32> { format } = supported(client.get("/shoal/format").await)?;
-        println!("{format}");
-        return Ok(());
-    };
-    supported(client.post("/shoal/format", &FormatSetting { format: number }).await)?;
-    println!("All managers have data format {number}.");
-    if number == 6 {
-        println!(
-            "This format stays for a day, and then as long as a manager has an earlier version."
-        );
-        eprintln!(
-            "WARNING: format 6 has no stack histories, so any revisions were deleted. The next \
-             `shoal stack deploy` returns to format 7 if all managers support it."
-        );
-    }
+async fn data_format(client: &Client) -> CliResult<()> {
+    let FormatSetting { format } = supported(client.get("/shoal/format").await)?;
+    println!("{format}");
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use serde_json::json;
 use shoal_model::{
     DataFormat, DependencyKind, Object, ObjectKind, Service,
     data::DataId,
-    stacks::{History, MAX_REVISIONS, MountRecord, forget_all, retained_images},
+    stacks::{History, MAX_REVISIONS, MountRecord, retained_images},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -232,12 +232,4 @@ fn the_oldest_removed_stacks_are_forgotten_and_running_ones_are_not() {
     assert!(
         ["shop", "preview1"].iter().all(|stack| HISTORIES.bytes(&world.state, stack).is_some())
     );
-}
-
-#[test]
-fn histories_do_not_block_the_return_to_format_6() {
-    let mut world = World::new();
-    world.deploy(&release(1), Outcome::Succeeded);
-    world.apply(forget_all(&world.state));
-    assert!(world.state.kinds_beyond_format_6().is_empty());
 }

@@ -230,21 +230,9 @@ impl Manager {
     /// Carries out a user's change. Returns the id of the object that was created, or null.
     async fn change(&self, call: ControlCall) -> Result<Value, ControlError> {
         crate::disk_space::admit(self.store(), &self.0.dir, &call).await?;
-        crate::leader::format::prepare_for(self.store(), &call).await.map_err(from_store)?;
         match call {
             ControlCall::UpdateSwarm { version, spec, rotate } => {
                 self.update_swarm(version, *spec, rotate).await.map(done)
-            }
-            ControlCall::SetFormat(to) => {
-                // They would keep a cluster that has no tokens any more from returning to format 6.
-                if to == shoal_model::DataFormat::V6 {
-                    self.store().read(crate::leader::format::check_return)?;
-                    let forget = |state: &_| Ok(shoal_roles::forget_removed_tokens(state));
-                    crate::edit::records(self.store(), forget).await?;
-                    let forget = |state: &_| Ok(shoal_model::stacks::forget_all(state));
-                    crate::edit::records(self.store(), forget).await?;
-                }
-                self.store().set_format(to).await.map(done).map_err(from_store)
             }
             ControlCall::UpdateNode { id, version, spec } => {
                 self.update_node(&id, version, spec).await.map(done)

@@ -3,7 +3,7 @@ use crate::{Manager, api::validate, clock, error::from_store};
 use shoal_common::boxed;
 use shoal_decisions::calls;
 use shoal_identity::id;
-use shoal_model::{ApplyError, Change, ControlError, ErrorKind, State, docker};
+use shoal_model::{ApplyError, ControlError, ErrorKind, docker};
 use shoal_store::StoreError;
 
 /// Maximum number of attempts to find a subnet for a network. Each failed attempt means that
@@ -20,7 +20,8 @@ impl Manager {
         validate::network(&spec)?;
         for attempt in 1.. {
             let id = id::new();
-            let changes = self.store().read(|state| new_network(state, id.clone(), &spec))?;
+            let changes =
+                self.store().read(|state| calls::create_network(state, id.clone(), &spec))?;
             match self.store().propose(changes).await {
                 Ok(_) => return Ok(id),
                 // Two networks created at the same moment choose the same subnet, and the store
@@ -61,13 +62,4 @@ impl Manager {
         })?;
         self.store().propose(changes).await.map_err(from_store).map(drop)
     }
-}
-
-pub(super) fn new_network(
-    state: &State,
-    id: String,
-    spec: &docker::NetworkCreateRequest,
-) -> Result<Vec<Change>, ControlError> {
-    crate::leader::format::check_network(state, spec)?;
-    calls::create_network(state, id, spec)
 }

@@ -1,8 +1,5 @@
 //! Changes and removes nodes.
-use crate::{
-    Manager, clock, cluster::node_validity, edit, error::from_store,
-    leader::format::check_promotion,
-};
+use crate::{Manager, clock, cluster::node_validity, edit, error::from_store};
 use shoal_common::boxed;
 use shoal_decisions::calls;
 use shoal_model::{
@@ -37,15 +34,7 @@ impl Manager {
             true => Some(self.0.demoting.lock().await),
             false => None,
         };
-        let changes = self.store().read(|state| {
-            let changes = calls::update_node(state, id, version, &spec)?;
-            if spec.role == Some(AskedRole::MANAGER)
-                && let Some(present) = state.nodes.get(id)
-            {
-                check_promotion(state, present)?;
-            }
-            Ok::<_, ControlError>(changes)
-        })?;
+        let changes = self.store().read(|state| calls::update_node(state, id, version, &spec))?;
         if demoted {
             self.check_quorum_without(id)?;
         }

@@ -1,10 +1,10 @@
 //! Tries users' changes on a copy of the state, with the leader's checks. Any manager can do that.
-use super::{networks::new_network, validate};
-use crate::{Manager, clock, error::invalid, leader::format::migrates_for};
+use super::validate;
+use crate::{Manager, clock, error::invalid};
 use parking_lot::Mutex;
 use shoal_decisions::{Allocator, TableBudget, calls};
 use shoal_identity::id;
-use shoal_model::{Change, ControlCall, ControlError, DataFormat, Object, ObjectKind, State};
+use shoal_model::{Change, ControlCall, ControlError, Object, ObjectKind, State};
 use std::sync::Arc;
 
 impl Manager {
@@ -22,10 +22,6 @@ impl Manager {
         allocator: &mut Allocator,
         call: ControlCall,
     ) -> Result<(), ControlError> {
-        if migrates_for(copy, &call) {
-            let migration = copy.migration(DataFormat::V7);
-            apply(copy, vec![migration])?;
-        }
         let changes = match call {
             ControlCall::CreateService { spec, auth } => {
                 let spec = super::services::admitted(*spec)?;
@@ -45,7 +41,7 @@ impl Manager {
             }
             ControlCall::CreateNetwork { request } => {
                 validate::network(&request)?;
-                new_network(copy, id::new(), &request)?
+                calls::create_network(copy, id::new(), &request)?
             }
             ControlCall::CreateDependency { kind, spec } => {
                 calls::create_dependency(copy, kind, id::new(), *spec)?

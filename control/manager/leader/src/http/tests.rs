@@ -274,22 +274,17 @@ async fn a_node_hears_of_each_of_a_thousand_certificates_only_a_few_times() {
 }
 
 #[tokio::test]
-async fn proxies_notice_no_migration_and_certificates_are_forgotten_in_either_format() {
-    use shoal_model::DataFormat::{V6, V7};
-    for formats in [&[V7][..], &[V7, V6]] {
-        let leader = Leader::start().await;
-        keys_sent_for(&leader, 10).await;
-        let before = *leader.http.version.borrow();
-        for format in formats {
-            leader.http.store.set_format(*format).await.unwrap();
-            leader.http.catch_up().await;
-            assert_eq!(*leader.http.version.borrow(), before);
-            assert_eq!(leader.http.store.read(|state| state.secrets.is_empty()), *format == V7);
-        }
-        leader.http.call(HttpCall::Disable { certificates: true }).await.unwrap();
-        let published = leader.http.published.borrow().clone();
-        assert!(published.entries.is_empty() && published.records.is_empty());
-    }
+async fn certificates_of_format_6_are_served_and_forgotten_after_the_migration() {
+    let leader = Leader::start().await;
+    keys_sent_for(&leader, 10).await;
+    let before = *leader.http.version.borrow();
+    leader.http.store.migrate().await.unwrap();
+    leader.http.catch_up().await;
+    assert_eq!(*leader.http.version.borrow(), before);
+    assert!(leader.http.store.read(|state| state.secrets.is_empty()));
+    leader.http.call(HttpCall::Disable { certificates: true }).await.unwrap();
+    let published = leader.http.published.borrow().clone();
+    assert!(published.entries.is_empty() && published.records.is_empty());
 }
 
 #[tokio::test]

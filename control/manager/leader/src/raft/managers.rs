@@ -4,7 +4,7 @@ use crate::{
     api::forward::ManagerCall,
     edit,
     error::{chain, from_store, no_leader, refuse, status_of},
-    leader::{Term, format::too_early, raft_members, watchdog::MANAGER_JOINS},
+    leader::{Term, raft_members, watchdog::MANAGER_JOINS},
     manager::Shared,
     raft::for_distance,
 };
@@ -17,7 +17,6 @@ use shoal_rpc::{
     ManagersLeaveRequest, ManagersListRequest, managers_client::ManagersClient,
     managers_server::Managers,
 };
-use shoal_store::FormatError;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Response, Status};
@@ -149,10 +148,6 @@ impl Manager {
             refuse(ErrorKind::FailedPrecondition, text)
         })?;
         let text = addr.to_string();
-        store.check_format_of(node_id, &text).await.map_err(|error| match error {
-            FormatError::Earlier(node) => too_early(&node),
-            other => refuse(ErrorKind::Unavailable, other),
-        })?;
         let votes = store.members().iter().any(|m| m.node_id == node_id && m.voter);
         let registered = edit::node(store, node_id, |node| {
             node.manager_addr = Some(text.clone());

@@ -25,8 +25,6 @@ pub(crate) struct Net {
     /// Directed links (from, to) that lose all messages.
     cut: Mutex<BTreeSet<(String, String)>>,
     pub(super) delay: Mutex<Duration>,
-    /// Managers that know no question for their format, like those of 0.3.0.
-    pub(super) earlier: Mutex<BTreeSet<String>>,
     /// Calls that have reached a store, by kind.
     carried: Mutex<BTreeMap<RaftCall, u64>>,
 }
@@ -78,9 +76,6 @@ impl Transport for End {
         let store = store.ok_or_else(|| unreachable("connection refused"))?;
         assert_eq!(store.node_id(), node_id, "an address has one store");
         *net.carried.lock().unwrap().entry(call).or_default() += 1;
-        if call == RaftCall::Format && net.earlier.lock().unwrap().contains(node_id) {
-            return Err(TransportError::Refused("unknown message".to_owned()));
-        }
         let answer = store.handle(&self.own, call, &request).await;
         drop(store);
         sleep(delay).await;

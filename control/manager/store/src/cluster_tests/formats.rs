@@ -1,13 +1,9 @@
 //! Records, and the migration between data formats.
 
 use super::{Cluster, addr};
-use crate::{FormatError, NoTransport, SealedBackup, Store, StoreError};
-use openraft::EntryPayload;
-use shoal_model::{
-    DataFormat::{V6, V7},
-    RecordKind, State,
-};
-use std::{ops::Bound, sync::Arc};
+use crate::{NoTransport, SealedBackup, Store};
+use shoal_model::{DataFormat, RecordKind};
+use std::sync::Arc;
 
 const CERTIFICATES: RecordKind = RecordKind::new("http-certificates");
 const LATER: RecordKind = RecordKind::new("of-a-later-version");
@@ -18,58 +14,25 @@ async fn write(cluster: &Cluster, kind: RecordKind, key: &str) {
     leader.propose(changes).await.unwrap();
 }
 
-/// Whether a manager of format 6 could decode the snapshot, and the log.
-fn opens_as_format_6(store: &Store) -> [bool; 2] {
-    let disk = store.disk().unwrap();
-    let json = zstd::decode_all(&disk.snapshot().unwrap().unwrap().1[..]).unwrap();
-    let entries = disk.entries((Bound::Unbounded, Bound::Unbounded), usize::MAX).unwrap();
-    let transactions = entries.iter().flat_map(|entry| match &entry.payload {
-        EntryPayload::Normal(batch) => batch.transactions().unwrap(),
-        _ => Vec::new(),
-    });
-    let mut changes = transactions.flat_map(|transaction| transaction.changes);
-    [serde_json::from_slice::<State>(&json).is_ok(), changes.all(|change| change.format() == V6)]
-}
-
 #[tokio::test(start_paused = true)]
-async fn after_a_migration_the_files_of_all_managers_have_that_format_alone() {
+async fn a_manager_that_is_down_during_the_migration_follows_later() {
     let cluster = Cluster::of(&["a", "b", "c"]).await;
     write(&cluster, CERTIFICATES, "before").await;
-    cluster.leader().await.set_format(V7).await.unwrap();
-    write(&cluster, CERTIFICATES, "after").await;
-    assert!(cluster.settled(0).await.secrets.is_empty());
-    assert!(cluster.running().iter().all(|store| opens_as_format_6(store) == [false; 2]));
-    cluster.leader().await.set_format(V6).await.unwrap();
-    assert!(cluster.running().iter().all(|store| opens_as_format_6(store) == [true; 2]));
-    assert_eq!(cluster.settled(0).await.secrets.len(), 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_earlier_or_silent_manager_prevents_a_migration_and_cannot_join_after_it() {
-    let cluster = Cluster::of(&["a", "b", "c"]).await;
-    let migrate = async |to| cluster.leader().await.set_format(to).await;
     cluster.stop("c").await;
-    assert!(matches!(migrate(V7).await, Err(StoreError::Format(FormatError::Silent(_)))));
-    *cluster.net.earlier.lock().unwrap() = ["c".to_owned(), "d".to_owned()].into();
+    cluster.leader().await.migrate().await.unwrap();
+    write(&cluster, CERTIFICATES, "after").await;
     cluster.start("c").await;
-    assert!(matches!(migrate(V7).await, Err(StoreError::Format(FormatError::Earlier(_)))));
-    migrate(V6).await.unwrap();
-    assert_eq!(cluster.settled(0).await.version, 0, "nothing was proposed");
-    cluster.net.earlier.lock().unwrap().remove("c");
-    migrate(V7).await.unwrap();
-    cluster.join("d").await;
-    let added = cluster.leader().await.add_member("d", &addr("d")).await;
-    assert!(matches!(added, Err(StoreError::Format(FormatError::Earlier(_)))));
-    assert_eq!(cluster.leader().await.members().len(), 3);
+    let state = cluster.settled(0).await;
+    assert_eq!(state.format(), DataFormat::V7);
+    assert!(state.secrets.is_empty());
+    assert_eq!(CERTIFICATES.all(&state), [("after", &b"\xff"[..]), ("before", &b"\xff"[..])]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unknown_kind_outlasts_a_restart_a_backup_and_an_attempt_to_return() {
+async fn an_unknown_kind_outlasts_a_restart_and_a_backup() {
     let cluster = Cluster::of(&["a"]).await;
-    cluster.leader().await.set_format(V7).await.unwrap();
+    cluster.leader().await.migrate().await.unwrap();
     write(&cluster, LATER, "key").await;
-    let refusal = cluster.leader().await.set_format(V6).await.unwrap_err().to_string();
-    assert!(refusal.contains("of-a-later-version"), "{refusal}");
     cluster.stop("a").await;
     let backup = cluster.start("a").await.backup().await.unwrap();
     let backup = SealedBackup::parse(&backup).unwrap().open(None).unwrap();

@@ -55,7 +55,6 @@ fn a_change_that_a_migration_overtakes_is_refused_and_works_when_it_is_made_agai
             };
             let mut state = state(from);
             let late = make(&state);
-            assert!(late.iter().all(|change| change.format() == from));
             migrate(&mut state, to).unwrap();
             assert!(matches!(apply(&mut state, |_| late), Err(ApplyError::OutOfSequence { .. })));
             apply(&mut state, make).unwrap();
@@ -72,7 +71,6 @@ fn a_new_kind_needs_format_7_and_holds_the_state_there() {
     let mut state = state(V7);
     apply(&mut state, |state| TOKENS.put(state, "ci", &value).unwrap()).unwrap();
     assert_eq!(TOKENS.get(&state, "ci"), Ok(Some(value)));
-    assert_eq!(Vec::from_iter(state.kinds_beyond_format_6()), ["tokens"]);
     migrate(&mut state, V6).unwrap_err();
     apply(&mut state, |state| TOKENS.remove(state, "ci")).unwrap();
     migrate(&mut state, V6).unwrap();

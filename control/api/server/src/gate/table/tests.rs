@@ -27,7 +27,7 @@ const ADMIN: [(&str, &str); 5] = [
          /networks/prune /networks/{}/connect /networks/{}/disconnect /nodes/{}/update /plugins/create \
          /plugins/pull /swarm/init /swarm/join /swarm/leave /swarm/unlock /swarm/update /volumes/create \
          /volumes/prune /shoal/backup /shoal/bans /shoal/bans/lift /shoal/current-volumes/{}/start-empty \
-         /shoal/current-volumes/{}/use /shoal/format /shoal/guests /shoal/host-check /shoal/http \
+         /shoal/current-volumes/{}/use /shoal/guests /shoal/host-check /shoal/http \
          /shoal/http/certificates /shoal/image-fetches/{*} \
          /shoal/copies/{}/unprotect /shoal/volumes/reinstate /shoal/log-level \
          /shoal/node-binds/path-preview /shoal/node-binds/seed-settle \

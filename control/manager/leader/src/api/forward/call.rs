@@ -19,9 +19,6 @@ const ADD_MANAGER_TIMEOUT: Duration = Duration::from_secs(45);
 /// Timeout for signing a certificate, perhaps by an external CA. The node gives up after 20 s.
 const SIGN_TIMEOUT: Duration = Duration::from_secs(13);
 
-/// Timeout for a change of the data format, for which all managers write a snapshot.
-const FORMAT_TIMEOUT: Duration = Duration::from_secs(120);
-
 /// Timeout for calls that wait for a repository. restic's own timeouts come first.
 const RESTIC_TIMEOUT: Duration = Duration::from_secs(400);
 
@@ -101,7 +98,6 @@ impl Call {
             Call::User(ControlCall::Backup(BackupCall::Enable(_) | BackupCall::Snapshots(_))) => {
                 RESTIC_TIMEOUT
             }
-            Call::User(ControlCall::SetFormat(_)) => FORMAT_TIMEOUT,
             _ => CALL_TIMEOUT,
         }
     }

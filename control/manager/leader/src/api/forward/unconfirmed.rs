@@ -90,7 +90,6 @@ fn outcome(state: &State, call: &Call, before: u64) -> Outcome {
         | ControlCall::FindLoadedImages(_)
         | ControlCall::UpdateSwarm { .. }
         | ControlCall::UpdateNode { .. }
-        | ControlCall::SetFormat(_)
         | ControlCall::Http(_)
         | ControlCall::Volume(_)
         | ControlCall::Standby(_)
