@@ -141,12 +141,6 @@ impl Checks {
         self.expected.drops.push(reason);
     }
 
-    /// Releases up to 0.6 log the end of a leader's term as an error.
-    pub(crate) fn expect_earlier_release(&mut self) {
-        let errors = ["lost its leadership", "does not lead the swarm", "does not have a leader"];
-        self.expected.errors.extend(errors);
-    }
-
     /// Keeps what the checks need from the logs in a node's run directory, before a boot empties it.
     pub(crate) fn save_logs(&mut self, node: &Node) {
         let saved = self.saved_lines.entry(node.name().to_owned()).or_default();

@@ -114,9 +114,6 @@ impl Node {
     }
 
     fn daemon_command_of(&self, program: &Path) -> Command {
-        if env::var_os(program::EARLIER).is_some_and(|earlier| earlier == program) {
-            self.checks.lock().expect_earlier_release();
-        }
         let mut command = self.host.command(program);
         let run = self.directory.join("run");
         command.arg("daemon").arg("--host").arg(self.docker_host());

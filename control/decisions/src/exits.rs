@@ -10,13 +10,13 @@ use crate::{
 use ipnetwork::IpNetwork;
 use shoal_labels::EGRESS_VIA;
 use shoal_model::{
-    Fault, Finding, Network, Node, ProtocolFeature, Service, Severity, State, attachments,
+    Fault, Finding, Network, Node, Service, Severity, State, attachments,
     docker::ServiceSpec,
     exits::{EXIT_OPTION, ExitName, TableExit, Via, ViaError},
     floating::ADDRESSES,
     own_resolvers,
 };
-use std::{collections::BTreeSet, net::IpAddr};
+use std::net::IpAddr;
 
 /// Why no node is a service's exit.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -36,9 +36,6 @@ pub enum NoExit {
     /// No node can hold it.
     #[error("no node holds the floating IP {0}")]
     NoHolder(IpAddr),
-    /// The node cannot be an exit.
-    #[error("{0} runs a release without exits")]
-    OldNode(String),
 }
 
 impl NoExit {
@@ -50,33 +47,24 @@ impl NoExit {
             NoExit::Ambiguous(_) => "remove the former node, or specify the ID of the right one",
             NoExit::UnknownAddress(_) => "add that floating IP, or specify a node's host name",
             NoExit::NoHolder(_) => "start a node that can hold the address",
-            NoExit::OldNode(_) => "upgrade that node",
         }
     }
-}
-
-/// Whether a node can be an exit, and can send a task's traffic to one.
-pub(crate) fn knows_exits(node: &Node) -> bool {
-    node.description
-        .as_ref()
-        .is_none_or(|description| description.level.has(ProtocolFeature::Exits))
 }
 
 /// The node that a label means.
 ///
 /// # Errors
-/// If there is none that can be an exit.
+/// If there is none.
 pub fn exit_node<'a>(state: &'a State, name: &ExitName) -> Result<&'a Node, NoExit> {
-    let node = match name {
-        ExitName::Node(name) => node_named(state, name)?,
+    match name {
+        ExitName::Node(name) => node_named(state, name),
         ExitName::FloatingIp(address) => {
             let mut all = ADDRESSES.values(state).into_iter();
             let floating = all.find(|floating| floating.address == *address);
             let holder = floating.ok_or(NoExit::UnknownAddress(*address))?.holder;
-            holder.and_then(|id| state.nodes.get(&id)).ok_or(NoExit::NoHolder(*address))?
+            holder.and_then(|id| state.nodes.get(&id)).ok_or(NoExit::NoHolder(*address))
         }
-    };
-    if knows_exits(node) { Ok(node) } else { Err(NoExit::OldNode(node.hostname().to_owned())) }
+    }
 }
 
 fn node_named<'a>(state: &'a State, name: &str) -> Result<&'a Node, NoExit> {
@@ -124,9 +112,6 @@ pub(crate) fn option(state: &State, service: &Service) -> Option<(String, String
 /// Why a service cannot get the label.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ExitRefusal {
-    /// That manager could become the leader, and would then ignore the label.
-    #[error("label {EGRESS_VIA}: the manager {0} runs a release without exits; upgrade it first")]
-    OldManager(String),
     /// Tasks reach their exit by their address on that network.
     #[error("label {EGRESS_VIA}: the service needs the ingress network, which has been removed")]
     NoIngress,
@@ -172,9 +157,6 @@ pub fn check(
         return Ok(());
     }
     let via = via.map_err(ExitRefusal::Unreadable)?;
-    if let Some(manager) = state.managers().find(|manager| !knows_exits(manager)) {
-        return Err(ExitRefusal::OldManager(manager.hostname().to_owned()));
-    }
     let ingress = state.ingress().ok_or(ExitRefusal::NoIngress)?;
     let own = attachments(spec).iter().filter_map(|attachment| network_of(state, attachment));
     let networks: Vec<&Network> = own.chain([ingress]).collect();
@@ -257,14 +239,6 @@ pub(crate) fn findings(state: &State, service: &Service) -> Option<Finding> {
     if exit.is_down {
         let remedy = format!("start {name}, or specify another exit in the label {EGRESS_VIA}");
         return rejected(format!("its exit {name} is down"), &remedy);
-    }
-    let running = state.tasks_of_service(&service.id).filter(|task| task.is_wanted());
-    let nodes = running.filter_map(|task| state.nodes.get(task.occupied_node()?));
-    let old: BTreeSet<&str> = nodes.filter(|node| !knows_exits(node)).map(Node::hostname).collect();
-    if !old.is_empty() {
-        let old = list(&Vec::from_iter(old));
-        let cause = format!("it has tasks on {old}, whose release has no exits");
-        return rejected(cause, "upgrade these nodes, or drain them");
     }
     let lacks_resolver = exit.via.prefixes.is_empty()
         && exit.resolvers.is_empty()

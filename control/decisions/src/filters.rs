@@ -5,7 +5,6 @@ use crate::{
     port_swaps,
     spec::node_local_networks,
 };
-use shoal_labels::{EGRESS_VIA, LabelMap as _};
 use shoal_model::{
     Availability, Load, Node, NodeState, Plugin, PluginKind, PortAddresses, Privileges,
     PublishedPort, State, Task,
@@ -32,8 +31,6 @@ pub(crate) struct Filters {
 pub(crate) struct NodeRequirements {
     plugins: Vec<Plugin>,
     privileges: Privileges,
-    /// Whether the service's outbound traffic must take an exit.
-    has_exit: bool,
     /// `None` if one is invalid; then no node satisfies them.
     constraints: Option<Vec<Constraint>>,
     /// Operating system and machine; `None` matches any.
@@ -49,7 +46,6 @@ pub(crate) enum Refusal {
     Constraint,
     Platform,
     Privilege,
-    Release,
     HostPort,
     MaxReplicas,
 }
@@ -68,8 +64,6 @@ impl Filters {
             requirements: Arc::new(NodeRequirements {
                 plugins: plugins(state, task),
                 privileges: Privileges::of(&task.spec).unwrap_or_default(),
-                has_exit: service
-                    .is_some_and(|service| service.spec.labels.value(EGRESS_VIA).is_some()),
                 constraints: constraints.iter().map(|c| Constraint::parse(c).ok()).collect(),
                 platforms: placement
                     .and_then(|p| p.platforms.as_deref())
@@ -179,8 +173,6 @@ impl NodeRequirements {
             Some(Refusal::Platform)
         } else if self.privileges.missing_on(node).is_some() {
             Some(Refusal::Privilege)
-        } else if self.has_exit && !crate::exits::knows_exits(node) {
-            Some(Refusal::Release)
         } else {
             None
         }
@@ -295,14 +287,13 @@ impl fmt::Display for Refusals {
 }
 
 impl Refusal {
-    const ALL: [Refusal; 9] = [
+    const ALL: [Refusal; 8] = [
         Refusal::NotReady,
         Refusal::Resources,
         Refusal::Plugin,
         Refusal::Constraint,
         Refusal::Platform,
         Refusal::Privilege,
-        Refusal::Release,
         Refusal::HostPort,
         Refusal::MaxReplicas,
     ];
@@ -317,7 +308,6 @@ impl Refusal {
             Refusal::Constraint => format!("scheduling constraints not satisfied on {nodes}"),
             Refusal::Platform => format!("unsupported platform on {nodes}"),
             Refusal::Privilege => format!("device or privilege missing or not allowed on {nodes}"),
-            Refusal::Release => format!("release too old for {EGRESS_VIA} on {nodes}"),
             Refusal::HostPort => format!("host-mode port already in use on {nodes}"),
             Refusal::MaxReplicas => "max replicas per node limit exceed".to_owned(),
         }

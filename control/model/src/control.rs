@@ -1,5 +1,5 @@
 //! Errors and log requests of the control API.
-use crate::{ErrorCode, ProtocolLevel, ReceivedError, time::Timestamp};
+use crate::{ErrorCode, ReceivedError, time::Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ impl ControlError {
 #[derive(Serialize, Deserialize)]
 struct SentError {
     kind: ErrorKind,
-    /// `None` from 0.6.0, which ignores this field.
+    /// `None` from a leader that is too old. The user must still see its message.
     code: Option<String>,
     message: String,
 }
@@ -91,10 +91,7 @@ impl From<ControlError> for SentError {
 
 impl From<SentError> for ControlError {
     fn from(SentError { kind, code, message }: SentError) -> ControlError {
-        let level =
-            if code.is_some() { ProtocolLevel::CURRENT } else { ProtocolLevel::LAST_UNSTATED };
         let received = ReceivedError {
-            level: Some(level),
             status: kind.status(),
             stated_code: code.as_deref(),
             message: &message,

@@ -4,8 +4,6 @@ mod wording;
 
 pub use wording::{UnfitResolver, exit_code_of_start};
 
-use crate::{ProtocolFeature, ProtocolLevel};
-
 /// The header with an error's code.
 pub const ERROR_HEADER: &str = "shoal-error";
 
@@ -82,11 +80,9 @@ codes! {
 /// An error that another program has sent.
 #[derive(Clone, Copy, Debug)]
 pub struct ReceivedError<'a> {
-    /// The sender's level. `None` for Docker's daemon or a proxy.
-    pub level: Option<ProtocolLevel>,
     /// The HTTP status.
     pub status: u16,
-    /// The value of [`ERROR_HEADER`].
+    /// The value of [`ERROR_HEADER`]. `None` from Docker's daemon or a proxy.
     pub stated_code: Option<&'a str>,
     /// The text for the user.
     pub message: &'a str,
@@ -95,10 +91,9 @@ pub struct ReceivedError<'a> {
 impl ReceivedError<'_> {
     /// The error's code. A code that only a newer release knows becomes the general one.
     pub fn code(&self) -> ErrorCode {
-        let specific = if self.level.is_some_and(|level| level.has(ProtocolFeature::ErrorCodes)) {
-            ErrorCode::ALL.iter().copied().find(|code| Some(code.as_str()) == self.stated_code)
-        } else {
-            wording::code_of(self.status, self.message)
+        let specific = match self.stated_code {
+            Some(stated) => ErrorCode::ALL.iter().copied().find(|code| code.as_str() == stated),
+            None => wording::code_of(self.status, self.message),
         };
         specific.unwrap_or(ErrorCode::of_status(self.status))
     }
@@ -128,8 +123,8 @@ impl ErrorCode {
 mod tests {
     use super::*;
 
-    fn code_of_404(level: Option<ProtocolLevel>, stated_code: Option<&str>) -> ErrorCode {
-        ReceivedError { level, status: 404, stated_code, message: "page not found" }.code()
+    fn code_of_404(stated_code: Option<&str>) -> ErrorCode {
+        ReceivedError { status: 404, stated_code, message: "page not found" }.code()
     }
 
     #[test]
@@ -143,19 +138,17 @@ mod tests {
     #[test]
     fn a_stated_code_wins_over_the_wording() {
         for code in ErrorCode::ALL {
-            assert_eq!(code_of_404(Some(ProtocolLevel::CURRENT), Some(code.as_str())), *code);
+            assert_eq!(code_of_404(Some(code.as_str())), *code);
         }
     }
 
     #[test]
     fn an_unknown_code_becomes_the_general_one() {
-        assert_eq!(code_of_404(Some(ProtocolLevel::new(99)), Some("new")), ErrorCode::NotFound);
+        assert_eq!(code_of_404(Some("new")), ErrorCode::NotFound);
     }
 
     #[test]
-    fn only_the_wording_of_senders_without_codes_is_read() {
-        assert_eq!(code_of_404(None, None), ErrorCode::NoSuchRoute);
-        assert_eq!(code_of_404(Some(ProtocolLevel::new(6)), None), ErrorCode::NoSuchRoute);
-        assert_eq!(code_of_404(Some(ProtocolLevel::CURRENT), None), ErrorCode::NotFound);
+    fn the_wording_decides_without_a_code() {
+        assert_eq!(code_of_404(None), ErrorCode::NoSuchRoute);
     }
 }

@@ -168,7 +168,7 @@ pub use privileges::{Gpus, PRIVILEGE_LABELS, Privileges, parse_allowance};
 pub use progress::{
     JobStatus, Mode, ScheduleStatus, ServiceTaskCounts, UpdateFailure, UpdateState, UpdateStatus,
 };
-pub use protocol::{PROTOCOL_HEADER, ProtocolFeature, ProtocolLevel};
+pub use protocol::{PROTOCOL_HEADER, ProtocolLevel};
 pub use readiness::{Expectation, MAX_AWAITED_PORTS, START_TIMEOUT_LABEL};
 pub use reconnect::{manager_timeout, max_reconnect_interval, reconnect_spread};
 pub use rows::{

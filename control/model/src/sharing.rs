@@ -84,10 +84,8 @@ pub struct NodeAbilities {
     pub takes_tasks: bool,
     /// The devices and privileges that it has and allows to tasks.
     pub grants: Vec<String>,
-    /// Its protocol level. `None` in the response of a 0.6.0 manager.
-    pub level: Option<crate::ProtocolLevel>,
-    /// Whether it knows placement groups and shared networks. Released clients ask for this.
-    pub knows_sharing: bool,
+    /// Its protocol level.
+    pub level: crate::ProtocolLevel,
 }
 
 impl NodeAbilities {
@@ -101,8 +99,7 @@ impl NodeAbilities {
             takes_tasks: node.status.state == crate::NodeState::Ready
                 && node.availability == crate::Availability::Active,
             grants: description.grants.clone(),
-            level: Some(description.level),
-            knows_sharing: !description.level.is_too_old(),
+            level: description.level,
         })
     }
 }

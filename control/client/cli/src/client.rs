@@ -20,8 +20,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use shoal_common::http1;
 use shoal_model::{
-    ERROR_HEADER, ErrorCode, PROTOCOL_HEADER, ProtocolFeature, ProtocolLevel, ReceivedError,
-    access::TOKEN_PREFIX, gojson,
+    ERROR_HEADER, ErrorCode, PROTOCOL_HEADER, ProtocolLevel, ReceivedError, access::TOKEN_PREFIX,
+    gojson,
 };
 use std::sync::{Arc, OnceLock};
 
@@ -95,7 +95,7 @@ impl Client {
     }
 
     /// The daemon's protocol level. `None` for Docker's daemon.
-    pub(crate) async fn level(&self) -> CliResult<Option<ProtocolLevel>> {
+    async fn level(&self) -> CliResult<Option<ProtocolLevel>> {
         if let Some(level) = self.level.get() {
             return Ok(*level);
         }
@@ -103,11 +103,6 @@ impl Client {
         let ping = Request::head("/_ping").header(header::HOST, "docker").body(empty());
         let response = self.send(ping.expect("the request is constant")).await?;
         Ok(*self.level.get_or_init(|| level_in(response.headers())))
-    }
-
-    /// Whether the daemon has a feature. Docker's daemon has none.
-    pub(crate) async fn has(&self, feature: ProtocolFeature) -> CliResult<bool> {
-        Ok(self.level().await?.is_some_and(|level| level.has(feature)))
     }
 
     fn check_level(&self, level: Option<ProtocolLevel>) -> CliResult<()> {
@@ -372,7 +367,7 @@ fn level_in(headers: &HeaderMap) -> Option<ProtocolLevel> {
 /// The code of the error in a response.
 pub(crate) fn error_code(status: StatusCode, headers: &HeaderMap, message: &str) -> ErrorCode {
     let stated_code = headers.get(ERROR_HEADER).and_then(|value| value.to_str().ok());
-    ReceivedError { level: level_in(headers), status: status.as_u16(), stated_code, message }.code()
+    ReceivedError { status: status.as_u16(), stated_code, message }.code()
 }
 
 /// The header for a token, which may come from a file with a BOM, quotes or a line end.

@@ -529,7 +529,6 @@ fn advice(refusal: Option<Refusal>) -> &'static str {
         Some(Refusal::Privilege) => {
             "allow it with --allow-tasks in the daemon of a node that has it"
         }
-        Some(Refusal::Release) => "upgrade a node",
         Some(Refusal::Plugin) => "start the plugin on a node",
         Some(Refusal::Constraint) => "change the constraints, or give a node the label",
         Some(Refusal::Platform) => "use an image for the platform of a node",

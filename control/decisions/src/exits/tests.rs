@@ -1,7 +1,6 @@
 use super::*;
 use crate::{assignment, daemon_ends, testing::World};
-use shoal_labels::ALLOW_TO;
-use shoal_model::{DataFormat, NodeState, ProtocolLevel, floating::Floating};
+use shoal_model::{DataFormat, NodeState, floating::Floating};
 
 const FLOATING: &str = "203.0.113.7";
 
@@ -91,28 +90,6 @@ fn an_exit_is_down_when_its_host_is_lost_and_not_while_only_its_daemon_is_away()
     world.lose("n2");
     assert!(told(&world).unwrap().is_down);
     assert!(problem(&world).unwrap().contains("its exit host-n2 is down"));
-}
-
-#[test]
-fn a_node_of_the_previous_release_is_no_exit_gets_no_task_and_closes_those_that_it_has() {
-    let mut world = world("host-n1");
-    describe_node(&mut world, "n2", |node| node.level = ProtocolLevel::PREVIOUS);
-    assert!(problem(&world).unwrap().contains("it has tasks on host-n2"));
-    let [task] = &assignment(&world.state, "n2").tasks[..] else { panic!("it has one task") };
-    assert_eq!(task.service_labels[ALLOW_TO], "");
-    world.scale("mail", 6);
-    world.run();
-    let on_old =
-        world.running("mail").into_iter().filter(|task| task.node_id.as_deref() == Some("n2"));
-    assert_eq!(on_old.count(), 1);
-    let check = |world: &World, via| check(&world.state, None, &labelled(via));
-    assert_eq!(check(&world, "host-n1"), Ok(()));
-    assert_eq!(
-        check(&world, "host-n2"),
-        Err(ExitRefusal::NoExit(NoExit::OldNode("host-n2".into())))
-    );
-    world.set_node("n2", |node| node.manager_addr = Some("192.0.2.2:2377".into()));
-    assert_eq!(check(&world, "host-n1"), Err(ExitRefusal::OldManager("host-n2".into())));
 }
 
 #[test]

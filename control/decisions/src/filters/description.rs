@@ -46,7 +46,6 @@ impl Filters {
                 let need = self.requirements.privileges.missing_on(node).unwrap_or_default();
                 format!("it lacks {need}, or its daemon lacks --allow-tasks {need}")
             }
-            Refusal::Release => format!("its release lacks {}", shoal_labels::EGRESS_VIA),
             Refusal::HostPort => {
                 let taken = self.host_ports.iter().filter(|port| is_taken(load, port));
                 // A service may have thousands.

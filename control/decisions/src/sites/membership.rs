@@ -12,8 +12,7 @@
 //! landmark and measures it. If that finds no second site, the leader gives up its site again.
 use super::survey::{SiteSurvey, is_ready};
 use shoal_model::{
-    Change, MAX_SITES, Node, NodeSite, NodeState, Object, ProtocolFeature, SiteDistance, SiteId,
-    State, Timestamp,
+    Change, MAX_SITES, Node, NodeSite, NodeState, Object, SiteDistance, SiteId, State, Timestamp,
 };
 use std::{collections::BTreeMap, time::Duration};
 
@@ -54,7 +53,7 @@ impl<'a> Membership<'a> {
         let suspects = Vec::from_iter(suspects.filter(|node| is_ready(node)));
         let Some(site) = self.state.sites().ids().pop_first() else {
             let leader = self.state.nodes.get(&self.survey.leader);
-            let leader = leader.filter(|leader| !suspects.is_empty() && can_be_landmark(leader));
+            let leader = leader.filter(|leader| !suspects.is_empty() && is_ready(leader));
             let first = Some(NodeSite::landmark(SiteId(1)));
             let reason = "another node's heartbeats are slow";
             return Vec::from_iter(leader.map(|leader| set_site(leader, first, reason)));
@@ -72,11 +71,10 @@ impl<'a> Membership<'a> {
         let mut changes = Vec::new();
         for site in self.state.sites().ids() {
             let present = self.landmarks.get(&site).copied();
-            if present.is_some_and(|node| node.status.state != NodeState::Down && can_measure(node))
-            {
+            if present.is_some_and(|node| node.status.state != NodeState::Down) {
                 continue;
             }
-            let Some(next) = self.members(site).find(|node| can_be_landmark(node)) else {
+            let Some(next) = self.members(site).find(|node| is_ready(node)) else {
                 continue;
             };
             let reason = "the site's landmark cannot measure";
@@ -166,7 +164,7 @@ impl<'a> Membership<'a> {
 
     /// Makes the node the landmark of a new site, if it is far from all landmarks that can measure.
     fn found_site(&self, node: &Node) -> Option<Change> {
-        if !can_be_landmark(node) {
+        if !is_ready(node) {
             return None;
         }
         // A new node's first stack should find its site. For any other node, a full queue is the
@@ -198,15 +196,6 @@ impl<'a> Membership<'a> {
         let nodes = self.state.nodes.values();
         nodes.filter(move |node| node.site.as_ref().is_some_and(|own| own.id == site))
     }
-}
-
-fn can_measure(node: &Node) -> bool {
-    let level = node.description.as_ref().map(|description| description.level);
-    level.is_some_and(|level| level.has(ProtocolFeature::RoundTrips))
-}
-
-fn can_be_landmark(node: &Node) -> bool {
-    is_ready(node) && can_measure(node)
 }
 
 fn milliseconds(time: Duration) -> u32 {

@@ -24,7 +24,7 @@ fn world() -> World {
     world.global("agent", |_| {});
     world.run();
     world.node("n1");
-    knock(&mut world, "n2", 5);
+    knock(&mut world, "n2", 6);
     world.service("web", 1, &["app"], |_| {});
     world.service("other", 1, &["apart"], |_| {});
     world.run();
@@ -64,7 +64,7 @@ fn its_tasks_stay_and_serve_for_as_long_as_its_daemon_asks_for_a_session() {
     for _ in 0..100 {
         world.pass(8_000);
         judge(&mut world, SECOND * 8, Some(SECOND));
-        knock(&mut world, "n2", 5);
+        knock(&mut world, "n2", 6);
     }
     assert_eq!(tasks_there(&world), before);
     assert!(is_backend(&world.state, world.tasks("db")[0]));
@@ -88,7 +88,7 @@ fn its_tasks_are_replaced_when_its_host_fails_too() {
     let mut world = world();
     judge(&mut world, SECOND * 120, None);
     assert!(tasks_there(&world).is_empty());
-    knock(&mut world, "n2", 5);
+    knock(&mut world, "n2", 6);
     assert_eq!(world.state.nodes["n2"].grace, None);
 }
 
@@ -137,7 +137,7 @@ fn no_start_and_no_stop_elsewhere_waits_for_it() {
 fn it_gets_no_task_before_the_new_leader_has_heard_from_it() {
     let mut world = World::new();
     world.node("n1");
-    world.set_node("n1", |node| node.description.as_mut().unwrap().level = ProtocolLevel::new(5));
+    world.set_node("n1", |node| node.description.as_mut().unwrap().level = ProtocolLevel::new(6));
     world.service("web", 1, &[], |_| {});
     world.run();
     assert_eq!(world.tasks("web")[0].node_id, None);
@@ -178,14 +178,14 @@ fn only_changes_that_it_misses_get_a_warning() {
 #[test]
 fn no_finding_advises_skipping_a_release_even_if_the_leader_is_too_old() {
     let mut world = world();
-    for (id, version) in [("n1", "0.7.0"), ("n2", "0.5.0")] {
+    for (id, version) in [("n1", "0.8.0"), ("n2", "0.6.0")] {
         world.set_node(id, |node| {
             node.description.as_mut().unwrap().engine_version = version.into()
         });
     }
     let found = findings(&world);
     let differ = found.iter().find(|finding| finding.fault == Fault::VersionsDiffer).unwrap();
-    assert!(!differ.remedy.contains("0.7.0"), "{}", differ.remedy);
+    assert!(!differ.remedy.contains("0.8.0"), "{}", differ.remedy);
 
     world.set_node("n2", |node| node.role = Role::Manager);
     let sent = || ClusterStatus::new(world.now, None, vec![differ.clone()]);

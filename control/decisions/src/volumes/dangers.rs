@@ -42,8 +42,6 @@ pub struct Forecast {
     pub dangers: Vec<Danger>,
     /// The names of the services whose tasks will share one copy of each volume.
     pub with_one_copy: BTreeSet<String>,
-    /// Whether all managers apply these rules.
-    pub is_enforced: bool,
 }
 
 /// The volumes that a service of the same deployment will keep on one node.
@@ -121,14 +119,10 @@ fn of_host_paths(state: &State, wanted: &Service) -> Option<String> {
 /// # Errors
 /// If a record about their data cannot be read.
 pub fn forecast(state: &State, specs: &[ServiceSpec]) -> Result<Forecast, RecordError> {
-    let is_enforced = one_copy::is_enforced(state);
     let mut services = Vec::new();
     for mut spec in specs.iter().cloned() {
         let present = spec.name.as_deref().and_then(|name| state.service_named(name));
         one_copy::complete(state, present.map(|present| &present.spec), &mut spec, Omission::Keeps);
-        if !is_enforced {
-            spec.labels.iter_mut().for_each(|labels| drop(labels.remove(VOLUME_COPIES)));
-        }
         services.push(as_service(state, spec));
     }
     let mut owners = Owners::new();
@@ -138,7 +132,7 @@ pub fn forecast(state: &State, specs: &[ServiceSpec]) -> Result<Forecast, Record
         owners.extend(volumes.into_keys());
     }
     let others = OtherStacks::of(state)?;
-    let mut forecast = Forecast { is_enforced, ..Forecast::default() };
+    let mut forecast = Forecast::default();
     for service in &services {
         forecast.dangers.extend(of_placement(state, service, Some(&owners)));
         forecast.dangers.extend(others.dangers(service));

@@ -9,16 +9,9 @@ use super::{Constraints, claims, dangers, mounts, usage};
 use crate::{protection::Omission, schedules::label};
 use shoal_labels::{InvalidValue, RUN_OF, VOLUME_COPIES, VolumeCopies};
 use shoal_model::{
-    Node, ProtocolFeature, Service, State, Timestamp, data::DataId, docker::ServiceSpec,
-    replicas_of, stack_in,
+    Node, Service, State, Timestamp, data::DataId, docker::ServiceSpec, replicas_of, stack_in,
 };
 use std::collections::BTreeMap;
-
-/// Whether every possible leader applies the rules about data.
-pub(super) fn is_enforced(state: &State) -> bool {
-    let mut descriptions = state.managers().flat_map(|node| &node.description);
-    descriptions.all(|description| description.level.has(ProtocolFeature::DataRules))
-}
 
 /// An empty value, as from an unset variable, counts as no label.
 pub(super) fn asked(spec: &ServiceSpec) -> Result<Option<VolumeCopies>, InvalidValue> {
@@ -64,9 +57,6 @@ pub(crate) fn complete(
     let copies = if split.is_some() { VolumeCopies::Unmerged } else { VolumeCopies::One };
     tracing::debug!(service = name, ?copies, is_given, "decided how many copies volumes have");
     set(spec, copies);
-    if !is_enforced(state) {
-        return Some(format!("{VOLUME_COPIES} may have no effect until all managers are upgraded"));
-    }
     if service.is_single() {
         return None;
     }

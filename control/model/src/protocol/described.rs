@@ -1,8 +1,7 @@
 //! A protocol level in the JSON of a node's description.
 //!
 //! Releases up to 0.6.0 know no `protocol_level`, and have a flag for each ability instead. Their
-//! level is derived from those flags. The flags are also written, because a 0.6.0 manager decides by
-//! them, and drops `protocol_level` from the descriptions that it stores.
+//! level is derived from those flags, which remain in stored descriptions.
 use super::ProtocolLevel;
 use serde::{
     Deserializer, Serializer,
@@ -42,11 +41,6 @@ pub(crate) fn serialize<S: Serializer>(
 ) -> Result<S::Ok, S::Error> {
     let mut map = serializer.serialize_map(None)?;
     map.serialize_entry(LEVEL_KEY, level)?;
-    for (flag, since) in FLAGS {
-        if level.0 >= since.0 {
-            map.serialize_entry(flag, &true)?;
-        }
-    }
     map.end()
 }
 
@@ -131,10 +125,7 @@ mod tests {
         for (minor, (level, _)) in (1..).zip(RELEASES) {
             let description = read(&sent_by(minor));
             assert_eq!(description.level, ProtocolLevel::new(level), "0.{minor}.0");
-            let mut stored = json!(description);
-            assert_eq!(read(&stored), description);
-            stored.as_object_mut().unwrap().remove("protocol_level");
-            assert_eq!(read(&stored), description);
+            assert_eq!(read(&json!(description)), description);
         }
     }
 
@@ -146,11 +137,9 @@ mod tests {
     }
 
     #[test]
-    fn this_release_sends_what_the_previous_one_does_and_its_level() {
-        let mut expected = sent_by(6);
-        let description = NodeDescription { level: ProtocolLevel::CURRENT, ..read(&expected) };
-        expected["protocol_level"] = json!(ProtocolLevel::CURRENT);
-        assert_eq!(json!(description), expected);
-        assert_eq!(read(&expected), description);
+    fn a_stated_level_wins_over_the_flags() {
+        let mut sent = sent_by(6);
+        sent["protocol_level"] = json!(7);
+        assert_eq!(read(&sent).level, ProtocolLevel::new(7));
     }
 }

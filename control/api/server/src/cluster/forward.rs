@@ -13,7 +13,7 @@ use hyper::upgrade;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use shoal_common::{http1, spawn};
-use shoal_model::{ERROR_HEADER, Node, PROTOCOL_HEADER, ProtocolLevel, ReceivedError};
+use shoal_model::{ERROR_HEADER, Node, ReceivedError};
 use std::{fmt::Display, time::Duration};
 use tokio::{io::copy_bidirectional, time::timeout};
 
@@ -95,31 +95,17 @@ impl Cluster {
             response.headers_mut().remove(header::CONNECTION);
             response.headers_mut().remove(header::TRANSFER_ENCODING);
         }
-        let (mut head, body) = response.map(Body::new).into_parts();
-        if head.status.as_u16() < 400 || head.headers.contains_key(ERROR_HEADER) {
-            return Ok(Response::from_parts(head, body));
-        }
-        // The client sees this manager's level, and so expects a code.
-        let body = to_bytes(body, MAX_ANSWER).await.map_err(|e| failure(node, e))?;
-        let code = HeaderValue::from_static(refusal(&head, &body).code.as_str());
-        head.headers.insert(ERROR_HEADER, code);
-        Ok(Response::from_parts(head, body.into()))
+        Ok(response.map(Body::new))
     }
 }
 
 /// The error in another node's response.
 pub(super) fn refusal(head: &Parts, body: &[u8]) -> ApiError {
-    let header = |name| head.headers.get(name)?.to_str().ok();
     let body = serde_json::from_slice::<Value>(body).unwrap_or_default();
     let message = body["message"].as_str().unwrap_or(head.status.as_str());
-    // This node's own handlers have not stated their level yet.
-    if let Some(own) = head.extensions.get::<ApiError>() {
-        return ApiError::new(head.status, message).with_code(own.code);
-    }
     let received = ReceivedError {
-        level: ProtocolLevel::of_daemon(header(PROTOCOL_HEADER), header("server")),
         status: head.status.as_u16(),
-        stated_code: header(ERROR_HEADER),
+        stated_code: head.headers.get(ERROR_HEADER).and_then(|code| code.to_str().ok()),
         message,
     };
     ApiError::new(head.status, message).with_code(received.code())

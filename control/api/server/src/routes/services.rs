@@ -97,7 +97,6 @@ async fn create(
     warnings.extend(ports_kept(&ctx.daemon.hostname, &ctx.containers.published_ports(), &spec));
     warnings.extend(ctx.read(|state| not_granted(state, &spec))?);
     warnings.extend(labels::of_service(&spec, None)?);
-    check_exit(&ctx, None, &spec)?;
     warnings.extend(scaling_warnings(None, &spec));
     warnings.extend(reserved_name(&spec));
     warnings.extend(pitfalls::first_on_host(None, &spec));
@@ -176,16 +175,6 @@ fn first_list(present: &docker::ServiceSpec, new: &docker::ServiceSpec) -> Optio
              for other services, set {WATCH}=egress first"
         )
     })
-}
-
-/// The leader checks this too, unless it is of 0.6.0. It would then accept the label and ignore it.
-fn check_exit(
-    ctx: &ApiContext,
-    present: Option<&docker::ServiceSpec>,
-    spec: &docker::ServiceSpec,
-) -> Result<(), ApiError> {
-    let checked = ctx.read(|state| shoal_decisions::exits::check(state, present, spec))?;
-    checked.map_err(|refusal| ApiError::bad(refusal.to_string()))
 }
 
 /// The warning for a service whose running tasks cannot reach the exit that it gets.
@@ -419,7 +408,6 @@ async fn update(
         warnings.extend(first_list(&present, &spec));
         warnings.extend(pitfalls::first_on_host(Some(&present), &spec));
         warnings.extend(pitfalls::moving_clients(Some(&present), &spec));
-        check_exit(&ctx, Some(&present), &spec)?;
         warnings.extend(first_exit(&present, &spec));
         warnings.extend(changed_addresses(&present, &spec));
         warnings.extend(about_host_servers(&ctx, Some(&present), &spec).await?);

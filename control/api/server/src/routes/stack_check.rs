@@ -23,7 +23,7 @@ use shoal_model::{
 use shoal_network::Prediction;
 use tokio::{sync::Mutex, task::spawn_blocking};
 
-/// Begins the error for a deployment with problems. Clients of 0.6.0 look for it.
+/// Begins the error for a deployment with problems.
 const REJECTED: &str = "the stack cannot be deployed:";
 /// Objects in one request. A larger deployment is not checked in advance.
 const MAX_OBJECTS: usize = 2_000;

@@ -47,7 +47,7 @@ fn every_response_has_the_api_version_also_errors_and_unknown_pages() {
     ] {
         let answer = f.get(path);
         assert_eq!(answer.status, status, "{path}: {}", answer.text);
-        assert_eq!(answer.headers["shoal-protocol"], "7", "{path}");
+        assert_eq!(answer.headers["shoal-protocol"], "8", "{path}");
         assert_eq!(answer.headers.contains_key("shoal-error"), status >= 400, "{path}");
         for header in ["api-version", "ostype", "server", "docker-experimental"] {
             assert!(answer.headers.contains_key(header), "{path} has no {header}");

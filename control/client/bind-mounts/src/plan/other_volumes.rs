@@ -39,7 +39,7 @@ impl Planner<'_> {
 
     /// The managers decide whether the volumes already have separate copies.
     pub(super) fn label_copies(&mut self, service: &Service) {
-        if self.facts.survey.is_enforced && self.facts.stack.asks_for_one_copy(service) {
+        if self.facts.stack.asks_for_one_copy(service) {
             self.change(service)
                 .labels
                 .insert(VOLUME_COPIES, VolumeCopies::One.as_str().to_owned());
@@ -70,7 +70,7 @@ impl Planner<'_> {
         let survey = self.facts.survey;
         // If such volumes have separate copies anyway, the manager says so.
         let is_shared = survey.with_one_copy.contains(&service.name)
-            || survey.is_enforced && self.facts.stack.asks_for_one_copy(service);
+            || self.facts.stack.asks_for_one_copy(service);
         let is_spread = service.replicas == Replicas::Several
             && !self.homes.contains_key(&*service.name)
             && !is_shared

@@ -75,7 +75,7 @@ impl Guard<'_> {
         if !has_data || self.may_leave(&used.record) {
             tracing::debug!(service, %data, has_data, "tasks may leave a volume's copies");
             // The leader accepts only this as consent.
-            if danger.kind == DangerKind::LeftBehind || has_data && facts.survey.is_enforced {
+            if danger.kind == DangerKind::LeftBehind || has_data {
                 let change = self.plan.services.entry(service.clone()).or_default();
                 change.labels.insert(VOLUME_COPIES, VolumeCopies::PerNode.as_str().to_owned());
             }

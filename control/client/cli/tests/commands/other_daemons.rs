@@ -9,8 +9,8 @@ use std::{
     thread,
 };
 
-const CURRENT: &str = "200 OK\r\nShoal-Protocol: 7";
-const TOO_OLD: &str = "200 OK\r\nServer: Shoal/0.5.0 (linux)";
+const CURRENT: &str = "200 OK\r\nShoal-Protocol: 8";
+const TOO_OLD: &str = "200 OK\r\nServer: Shoal/0.6.0 (linux)";
 
 struct Outcome {
     is_success: bool,
@@ -93,7 +93,7 @@ fn the_code_decides_and_the_wording_only_without_codes() {
     let lacks_route =
         |head, body| against(head, body, "status").errors.contains("does not support");
     let worded = r#"{"message":"page not found"}"#;
-    assert!(lacks_route("404 X\r\nServer: Shoal/0.6.0 (linux)", worded));
+    assert!(lacks_route("404 X\r\nServer: Docker/29.0.0 (linux)", worded));
     assert!(lacks_route("404 X\r\nShoal-Protocol: 7\r\nShoal-Error: no-such-route", "{}"));
-    assert!(!lacks_route("404 X\r\nShoal-Protocol: 8\r\nShoal-Error: new-code", worded));
+    assert!(!lacks_route("404 X\r\nShoal-Protocol: 9\r\nShoal-Error: new-code", worded));
 }

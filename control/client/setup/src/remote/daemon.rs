@@ -7,7 +7,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, client::conn::http1::SendRequest, header};
 use serde_json::Value;
 use shoal_common::http1;
-use shoal_model::{ERROR_HEADER, ErrorCode, PROTOCOL_HEADER, ProtocolLevel, ReceivedError};
+use shoal_model::{ERROR_HEADER, ErrorCode, ReceivedError};
 use std::error::Error;
 
 /// A larger response fails.
@@ -56,11 +56,9 @@ impl Daemon {
         let body = Limited::new(body, MAX_RESPONSE_BYTES);
         let bytes = body.collect().await?.to_bytes();
         let body = if bytes.is_empty() { Value::Null } else { serde_json::from_slice(&bytes)? };
-        let header = |name| head.headers.get(name)?.to_str().ok();
         let received = ReceivedError {
-            level: ProtocolLevel::of_daemon(header(PROTOCOL_HEADER), header("server")),
             status: head.status.as_u16(),
-            stated_code: header(ERROR_HEADER),
+            stated_code: head.headers.get(ERROR_HEADER).and_then(|code| code.to_str().ok()),
             message: text(&body, "/message"),
         };
         let error = if head.status.is_success() { None } else { Some(received.code()) };

@@ -1,6 +1,6 @@
 //! How the sites are found, and what changes them.
 use crate::{SiteSurvey, assignment, testing::World};
-use shoal_model::{Change, NodeState, ObjectKind, ProtocolLevel, SiteId};
+use shoal_model::{Change, NodeState, ObjectKind, SiteId};
 use std::{collections::BTreeMap, time::Duration};
 
 /// Nodes on a line: the round trip between two is the difference of their positions.
@@ -237,17 +237,4 @@ fn the_sites_end_with_the_last_far_node() {
     cluster.world.apply(vec![Change::Delete(ObjectKind::Node, id(2))]);
     cluster.run(2);
     assert_eq!(cluster.sites(), "--");
-}
-
-#[test]
-fn a_node_of_the_previous_release_joins_a_site_but_founds_none() {
-    let mut cluster = Cluster::at(&[0, 40, 41, 90]);
-    for old in [1, 3] {
-        cluster.world.set_node(&id(old), |node| {
-            node.description.as_mut().unwrap().level = ProtocolLevel::PREVIOUS;
-        });
-    }
-    cluster.run(15);
-    assert_eq!(cluster.sites(), "122-");
-    assert!(cluster.world.state.sites().landmarks().all(|(node, _)| *node != id(1)));
 }

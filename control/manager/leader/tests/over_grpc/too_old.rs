@@ -39,9 +39,9 @@ async fn a_node_that_is_too_old_is_told_so_and_keeps_its_task_until_it_is_upgrad
     drop(agent);
 
     for kind in [ToManager::Hello, ToManager::Follow] {
-        let refusal = ask(&manager, &node, ProtocolLevel::new(5), kind).await.unwrap_err();
+        let refusal = ask(&manager, &node, ProtocolLevel::new(6), kind).await.unwrap_err();
         assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");
-        assert!(refusal.message().contains("install 0.6.0, then 0.7.0"), "{refusal}");
+        assert!(refusal.message().contains("install 0.7.0, then 0.8.0"), "{refusal}");
     }
     let refused = manager.store().read(|state| state.nodes[&id].clone());
     assert_eq!(refused.status.state, NodeState::Down);

@@ -177,7 +177,7 @@ fn of_state(
     let mut survey = Survey::of_history(state, request, &sees)?;
     let forecast = dangers::forecast(state, &request.visible_specs(&sees))?;
     let others = usage::of_other_stacks(state, &request.stack)?;
-    survey.is_enforced = forecast.is_enforced;
+    survey.is_enforced = true;
     survey.with_one_copy = forecast.with_one_copy;
     survey.add_dangers(request, forecast.dangers, others, &sees);
     let prefix = format!("{}_", request.stack);

@@ -114,7 +114,6 @@ impl World {
         let mut survey = Survey::of_history(&self.state, &mut asked, &|_| true).unwrap();
         let forecast = dangers::forecast(&self.state, &asked.specs).unwrap();
         let others = usage::of_other_stacks(&self.state, &asked.stack).unwrap();
-        survey.is_enforced = forecast.is_enforced;
         survey.with_one_copy = forecast.with_one_copy;
         survey.add_dangers(&mut asked, forecast.dangers, others, &|_| true);
         survey.manager = NodeId(PROJECT_NODE.into());

@@ -1,16 +1,10 @@
 //! `compose down --volumes`: asks the managers to delete the project's named and anonymous volumes.
 //! Paths stay as in Compose, and so do the volumes that stand for paths of a project on another machine.
 use super::Target;
-use crate::{
-    client::Client,
-    error::{CliError, CliResult},
-};
+use crate::error::{CliError, CliResult};
 use serde_json::Value;
 use shoal_labels::ANONYMOUS_OF;
-use shoal_model::{
-    NodeAbilities, ProtocolFeature,
-    data::{AnonymousOwner, DataId, Deletion, DeletionRequest, Kept},
-};
+use shoal_model::data::{AnonymousOwner, DataId, Deletion, DeletionRequest, Kept};
 use shoal_stack_plan::{LiveService, Spec as _};
 use std::collections::BTreeSet;
 
@@ -27,7 +21,6 @@ impl Doomed {
         if let Err(error) = target.client.get::<Value>("/shoal/current-volumes").await {
             return Err(CliError::io("--volumes needs an admin and a manager", error));
         }
-        require_deleting_managers(target.client).await?;
         let mounts = removed.iter().flat_map(|service| service.spec.mounts());
         let named =
             mounts.filter_map(DataId::of_mount).filter(|data| matches!(data, DataId::Volume(_)));
@@ -79,21 +72,4 @@ impl Doomed {
         let mut reasons = deletions.iter().flat_map(|deletion| &deletion.kept);
         if reasons.any(Kept::is_failure) { Err(CliError::Silent(1)) } else { Ok(()) }
     }
-}
-
-/// Without the rules for data, a leader does not know which stacks have used a volume, so it could not
-/// refuse to delete it.
-async fn require_deleting_managers(client: &Client) -> CliResult<()> {
-    let nodes: Vec<NodeAbilities> = client.get("/shoal/abilities").await?;
-    let is_outdated = |node: &NodeAbilities| {
-        node.is_manager && !node.level.is_some_and(|level| level.has(ProtocolFeature::DataRules))
-    };
-    if !nodes.iter().any(is_outdated) {
-        return Ok(());
-    }
-    // A 0.6.0 leader stores every node as 0.6.0, so the levels do not show which manager is behind.
-    Err(CliError::usage(
-        "`shoal compose down --volumes` needs Shoal 0.7 on all managers: upgrade those that \
-         `shoal node ls` shows with an older version",
-    ))
 }

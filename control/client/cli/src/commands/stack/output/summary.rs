@@ -17,7 +17,6 @@ use crate::{
 use serde_json::Value;
 use shoal_labels::{HTTP_HOST, TRAEFIK_ENABLE, parse_traefik_flag};
 use shoal_model::{
-    ProtocolFeature,
     api::{HostConflict, HostConflicts},
     docker::Mount,
     gojson,
@@ -43,11 +42,9 @@ impl Deployed {
         sort_by_name(&mut services, "/Spec/Name");
         let tasks = client.get(&format!("/tasks?{filter}")).await?;
         let mut conflicts = Vec::new();
-        if services.iter().any(|service| !routed_hosts(service).is_empty())
-            && client.has(ProtocolFeature::HostConflicts).await?
-        {
+        if services.iter().any(|service| !routed_hosts(service).is_empty()) {
             conflicts = match client.get::<HostConflicts>("/shoal/http/routes?conflicts=1").await {
-                // A socket proxy may lack the route.
+                // Docker's daemon lacks the route, and a socket proxy may too.
                 Err(CliError::Daemon { status: 403 | 404 | 501, .. }) => Vec::new(),
                 response => response?.conflicts,
             };
