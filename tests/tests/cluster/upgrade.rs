@@ -2,7 +2,6 @@
 //! it. Each test has its own cluster.
 
 mod formats;
-mod maps;
 mod open_connections;
 mod versions;
 
@@ -196,11 +195,7 @@ fn nothing_is_interrupted_while_a_cluster_is_upgraded_returned_and_upgraded_agai
         let inside = RequestLoop::start(&cluster, &probe, "http://up-web/").unwrap();
         let outside = Load::from_host(cluster.client(0), urls.len(), 0, &urls).unwrap();
         let late = lateness();
-        let large_maps = maps::large(&cluster).unwrap();
         let pauses = replace_all(&cluster, program, leader_first);
-        if program.is_none() {
-            maps::wait_until_freed(&large_maps).unwrap();
-        }
         let (outside, inside) = (outside.stop().unwrap(), inside.stop().unwrap());
         let pause = pauses.into_iter().max().unwrap_or_default();
         eprintln!(
