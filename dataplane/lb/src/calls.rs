@@ -6,7 +6,6 @@ mod progress;
 use crate::{
     LbError, bpffs,
     heap::load_and_trim,
-    host::has_set_retval,
     maps::{failed, take},
 };
 use aya::{
@@ -56,11 +55,7 @@ impl CallCounter {
     pub fn attach(cgroup: &Path) -> Result<CallCounter, LbError> {
         let cgroup = bpffs::open_cgroup(cgroup)?;
         let mut ebpf = load_and_trim(aya::EbpfLoader::new(), shoal_objects::CALLS)?;
-        let mut names = vec!["call_handshakes"];
-        if has_set_retval() {
-            names.extend(["call_rejected4", "call_rejected6"]);
-        }
-        for name in names {
+        for name in ["call_handshakes", "call_rejected4", "call_rejected6"] {
             let program =
                 ebpf.program_mut(name).ok_or(LbError::Missing { kind: "program", name })?;
             load_and_attach(program, &cgroup)

@@ -47,9 +47,12 @@ pub struct HostProbe {
     pub is_bpf_forbidden: bool,
     /// Whether this process is in a user namespace, where its capabilities do not count for eBPF.
     pub is_in_user_namespace: bool,
-    /// Whether sockets tell their network namespace, the newest feature that every architecture
-    /// needs; `None` when that is unknown.
+    /// Whether sockets tell their network namespace; `None` when that is unknown. This reveals an old
+    /// kernel even if no program can be loaded.
     pub netns_cookie: Option<bool>,
+    /// Whether socket programs can choose the error of a call that they refuse, the newest feature
+    /// that every architecture needs; `None` when that is unknown.
+    pub set_retval: Option<bool>,
     /// Whether cgroups can have programs; `None` when that is unknown.
     pub cgroup_programs: Option<bool>,
     /// Whether a program can have both functions and tail calls; `None` when that is unknown.
@@ -115,6 +118,14 @@ pub fn problems(probe: &HostProbe) -> Vec<Problem> {
         add(
             &format!("the socket option SO_NETNS_COOKIE needs Linux 5.14, this is {release}"),
             &format!("boot a kernel of at least {TESTED_SINCE}"),
+        );
+    } else if probe.set_retval == Some(false) && probe.cgroup_programs == Some(true) {
+        add(
+            &format!("socket programs cannot call bpf_set_retval in Linux {release}"),
+            &format!(
+                "boot a kernel of at least {TESTED_SINCE} (Ubuntu 22.04 has one in \
+                 linux-generic-hwe-22.04)"
+            ),
         );
     } else if probe.is_bpf_forbidden && is_capable {
         add(
@@ -204,6 +215,7 @@ pub fn probe_host() -> HostProbe {
             .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied),
         is_in_user_namespace: is_user_namespace(&read("/proc/self/uid_map")),
         netns_cookie: trial::netns_cookie().ok(),
+        set_retval: has_socket_helper(BpfHelper::BPF_FUNC_set_retval),
         cgroup_programs: has_socket_helper(BpfHelper::BPF_FUNC_map_lookup_elem),
         tail_calls: tail_calls.ok(),
         tcx,
@@ -214,11 +226,6 @@ pub fn probe_host() -> HostProbe {
         has_cgroup1: Mounts::read()
             .is_ok_and(|mounts| mounts.iter().any(|mount| mount.file_system == "cgroup")),
     }
-}
-
-/// Whether socket programs can choose the error of a call that they refuse (Linux 5.18).
-pub(crate) fn has_set_retval() -> bool {
-    has_socket_helper(BpfHelper::BPF_FUNC_set_retval) != Some(false)
 }
 
 fn has_socket_helper(helper: BpfHelper) -> Option<bool> {
@@ -266,6 +273,7 @@ mod tests {
             is_bpf_forbidden: false,
             is_in_user_namespace: false,
             netns_cookie: Some(true),
+            set_retval: Some(true),
             cgroup_programs: Some(true),
             tail_calls: Some(true),
             tcx: Some(true),
@@ -315,6 +323,9 @@ mod tests {
               kernel of at least 6.1"
             ]
         );
+        let release = "5.15.0-91-generic".into();
+        let ubuntu = messages(&HostProbe { set_retval: Some(false), release, ..able() });
+        assert!(ubuntu.len() == 1 && ubuntu[0].contains("Linux 5.15.0-91-generic"), "{ubuntu:?}");
         let arm = messages(&HostProbe { tail_calls: Some(false), ..able() });
         assert!(arm.len() == 1 && arm[0].contains("linux-generic-hwe-22.04"), "{arm:?}");
         let unknown = HostProbe { netns_cookie: None, tail_calls: None, tcx: None, ..able() };

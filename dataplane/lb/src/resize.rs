@@ -85,12 +85,10 @@ impl Resize {
         }
         let last_attempt = all["ATTEMPTS"] - 1;
         let last_cached_socket = all["SOCKET_CACHE"] - 1;
-        let has_set_retval = u32::from(crate::host::has_set_retval());
         let has_mirror = u32::from(self.step != Step::Settled);
         let private = private_maps(&self.dir, self.replaces)?;
         let mut loader = aya::EbpfLoader::new();
         loader.override_global("HAS_MIRROR", &has_mirror, true);
-        loader.override_global("HAS_SET_RETVAL", &has_set_retval, true);
         loader.override_global("LAST_ATTEMPT", &last_attempt, true);
         loader.override_global("LAST_CACHED_SOCKET", &last_cached_socket, true);
         for (name, entries) in all {

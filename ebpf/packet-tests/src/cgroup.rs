@@ -54,25 +54,11 @@ impl Cgroup {
     ///
     /// When the test does.
     pub fn run(name: &str, test: impl FnOnce(&mut Cgroup) + Send) {
-        Cgroup::run_with(Tables::reused, name, test);
-    }
-
-    /// As [`Cgroup::run`], with the programs for a kernel without `bpf_set_retval`.
-    ///
-    /// # Panics
-    ///
-    /// When the test does.
-    pub fn run_without_set_retval(name: &str, test: impl FnOnce(&mut Cgroup) + Send) {
-        let tables = || Tables { object: crate::object::load_without_set_retval().into() };
-        Cgroup::run_with(tables, name, test);
-    }
-
-    fn run_with(tables: fn() -> Tables, name: &str, test: impl FnOnce(&mut Cgroup) + Send) {
         match env::var_os(VARIABLE) {
             Some(group) => isolated(|| test(&mut Cgroup::enter(Path::new(&group)))),
             None => {
                 let group = Group::new(name);
-                let mut tables = tables();
+                let mut tables = Tables::reused();
                 // The test may make a `Node`.
                 for (program, _) in crate::node::PROGRAMS {
                     tables.program(program);

@@ -28,13 +28,6 @@ pub fn load() -> Ebpf {
     open("SHOAL_BPF_OBJECT", "shoal.bpf.o")
 }
 
-/// As [`load`], for a kernel without `bpf_set_retval`.
-pub(crate) fn load_without_set_retval() -> Ebpf {
-    let mut loader = EbpfLoader::new();
-    loader.override_global("HAS_SET_RETVAL", &0_u32, true);
-    open_by(&mut loader, "SHOAL_BPF_OBJECT", "shoal.bpf.o")
-}
-
 /// Loads the XDP program in the same way, from `SHOAL_XDP_OBJECT`.
 ///
 /// # Panics
@@ -112,11 +105,8 @@ fn path(variable: &str, name: &str) -> PathBuf {
 }
 
 fn open(variable: &str, name: &str) -> Ebpf {
-    open_by(&mut EbpfLoader::new(), variable, name)
-}
-
-fn open_by(loader: &mut EbpfLoader<'_>, variable: &str, name: &str) -> Ebpf {
     let path = path(variable, name);
+    let mut loader = EbpfLoader::new();
     for table in SMALL {
         loader.map_max_entries(table, 1_024);
     }

@@ -115,8 +115,7 @@ impl Hierarchies {
 
     /// Kills all processes in the cgroup.
     pub(crate) fn kill(&self, path: &str) {
-        // The file does not exist before Linux 5.14, or if the cgroup is already removed. Both are
-        // fine.
+        // The file does not exist if the cgroup is already removed.
         let _ = fs::write(self.v2_node(path).join("cgroup.kill"), "1");
     }
 

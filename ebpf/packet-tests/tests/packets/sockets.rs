@@ -421,19 +421,3 @@ in_a_cgroup! {
         assert!(socket.local_addr().unwrap().ip() != IpAddr::V6(Ipv6Addr::UNSPECIFIED));
     }
 }
-
-#[test]
-fn without_set_retval_calls_are_still_refused() {
-    Cgroup::run_without_set_retval("without_set_retval_calls_are_still_refused", |cgroup| {
-        cgroup.tables.caller(cgroup.cookie, shoal_maps::id(shoal_maps::INTERNAL));
-        let f = Family::V4;
-        let vip = service(cgroup, f, 1, 80);
-        assert_eq!(number(&mut TcpStream::connect(vip).expect("connected")), 11);
-        cgroup.tables.vip(f.app(100), WEB, 2, &[(f.app(11), 11)]);
-        assert_eq!(TcpStream::connect(vip).unwrap_err().raw_os_error(), Some(libc::EPERM));
-        cgroup.tables.vip(f.app(100), WEB, APP, &[]);
-        assert_eq!(udp(f).send_to(b"?", vip).unwrap_err().raw_os_error(), Some(libc::EPERM));
-        // The SYN is left to the packet programs, which reset it. Here it finds no route.
-        assert_eq!(TcpStream::connect(vip).unwrap_err().kind(), ErrorKind::NetworkUnreachable);
-    });
-}

@@ -95,7 +95,7 @@ pub fn call_rejected6(ctx: SockAddrContext) -> i32 {
     CONTINUE
 }
 
-/// A `connect()` that the load balancer rejects starts no handshake. Needs Linux 5.18.
+/// A `connect()` that the load balancer rejects starts no handshake.
 #[inline(always)]
 fn count_if_rejected(ctx: &SockAddrContext, address: Address) {
     // SAFETY: no arguments, no effects.

@@ -56,13 +56,6 @@ pub(crate) fn handle(ctx: &SockAddrContext, family: Family) -> i32 {
         {
             return ALLOW;
         }
-        // Clients that wait for a service try again after ECONNREFUSED, but not after EPERM. The
-        // packet programs answer the SYN with a reset.
-        Err(Unreachable::NoBackend)
-            if !sockets::chooses_errors() && protocol == u32::from(TCP) && vip.count == 0 =>
-        {
-            return ALLOW;
-        }
         Err(why) if sockets::keeps_address(ctx, why) => return ALLOW,
         Err(why) => {
             sockets::count_refusal(vip, why);

@@ -55,18 +55,6 @@ pub(crate) enum Unreachable {
     Denied,
 }
 
-/// Whether the kernel has `bpf_set_retval` (Linux 5.18). The loader sets this, and the verifier
-/// skips the code that it rules out.
-#[unsafe(no_mangle)]
-static HAS_SET_RETVAL: u32 = 1;
-
-/// Whether [`refuse`] chooses the error. Otherwise it is EPERM.
-#[inline(always)]
-pub(crate) fn chooses_errors() -> bool {
-    // SAFETY: a constant. The read is volatile, so that the compiler does not assume its value.
-    unsafe { (&raw const HAS_SET_RETVAL).read_volatile() != 0 }
-}
-
 /// Refuses the call with the error that a network would cause.
 #[inline(always)]
 pub(crate) fn refuse(why: Unreachable) -> i32 {
@@ -75,10 +63,8 @@ pub(crate) fn refuse(why: Unreachable) -> i32 {
         Unreachable::NoBackend => ECONNREFUSED,
         Unreachable::Denied => EACCES,
     };
-    if chooses_errors() {
-        // SAFETY: sets what the system call returns.
-        unsafe { bpf_set_retval(-error) };
-    }
+    // SAFETY: sets what the system call returns.
+    unsafe { bpf_set_retval(-error) };
     REFUSE
 }
 
