@@ -57,7 +57,7 @@ pub enum PlanError {
     #[error("{path} is too long for the name of a volume. Use a named volume for it")]
     TooLong { path: String },
     #[error(
-        "this stack's bind mounts need Shoal 0.5 on every node. Upgrade or remove {nodes} first"
+        "this stack's bind mounts need Shoal's own API. Connect to a manager without a socket proxy"
     )]
-    Outdated { nodes: String },
+    NoSurvey,
 }

@@ -129,8 +129,8 @@ pub fn plan(stack: &Stack, survey: &Survey, project: &mut dyn Project) -> Result
     let mut homes = Homes::new();
     let mut plan = if stack.is_rollback {
         rollback::plan(&facts)
-    } else if survey.nodes.is_empty() || survey.nodes.values().any(|node| node.is_outdated) {
-        for_outdated_nodes(&facts)?
+    } else if survey.nodes.is_empty() {
+        without_survey(&facts)?
     } else {
         for_files(&facts, project, &mut homes)?
     };
@@ -186,18 +186,13 @@ fn for_files<'a>(
     Ok(planner.plan)
 }
 
-/// Until every node is upgraded, bind mounts stay plain host paths.
-fn for_outdated_nodes(facts: &Facts<'_>) -> Result<Plan, PlanError> {
-    let outdated = facts.survey.nodes.iter().filter(|(_, node)| node.is_outdated);
-    let mut nodes = facts.survey.hostnames(outdated.map(|(id, _)| id));
-    if nodes.is_empty() {
-        nodes = "this manager".to_owned();
-    }
+/// Docker's daemon and socket proxies give no survey, so bind mounts stay plain host paths.
+fn without_survey(facts: &Facts<'_>) -> Result<Plan, PlanError> {
     let mut plan = Plan::default();
     for service in &facts.stack.services {
         let has_files = |it: &docker::Mount| FilesImage::named_by(it).or(seed_of(it)).is_some();
         if !facts.volume_roots.is_empty() || service.deployed_mounts().iter().any(has_files) {
-            return Err(PlanError::Outdated { nodes });
+            return Err(PlanError::NoSurvey);
         }
         let change = plan.services.entry(service.name.clone()).or_default();
         for name in [ANONYMOUS, BIND_PATHS, FIRST_NODE] {
@@ -206,8 +201,8 @@ fn for_outdated_nodes(facts: &Facts<'_>) -> Result<Plan, PlanError> {
         for source in service.mounts().iter().filter_map(bind_source) {
             let is_relative = facts.stack.sources.get(source).is_some_and(|it| it.is_relative);
             let text = format!(
-                "{}: {source} must exist on every node, and its task may move without it, until you \
-                 upgrade {nodes}",
+                "{}: {source} must exist on every node, and its task may move without it, because \
+                 the daemon is Docker's or is behind a socket proxy",
                 service.name
             );
             let weight = if is_relative { Weight::Warning } else { Weight::Detail };

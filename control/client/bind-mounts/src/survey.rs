@@ -30,7 +30,7 @@ pub struct SurveyRequest {
     pub services: BTreeMap<String, docker::TaskSpec>,
     /// The name that Compose gives the project.
     pub project: String,
-    /// Where the project is. `None` from clients up to 0.6.0, for which its name is enough.
+    /// Where the project is. `None` in a request that is not for a deployment.
     pub origin: Option<Origin>,
     /// The parts of each service that the rules about data need.
     pub specs: Vec<docker::ServiceSpec>,
@@ -176,8 +176,6 @@ pub struct NodeSurvey {
     pub hostname: String,
     /// Whether it takes new tasks.
     pub is_available: bool,
-    /// Whether its version is too old for project files.
-    pub is_outdated: bool,
     /// Whether it was asked about its paths, and has not responded.
     pub is_silent: bool,
     /// The number of its tasks.
@@ -186,7 +184,7 @@ pub struct NodeSurvey {
     pub site: Option<SiteId>,
     /// Lacks the paths for which it has not responded. Empty for a deployer's token.
     pub paths: BTreeMap<String, PathReport>,
-    /// `None` if it was not asked, has not responded, or has Shoal 0.5.
+    /// `None` if it was not asked, or has not responded.
     pub engines: Option<EngineReport>,
     /// The requested volumes that it has described.
     pub volumes: BTreeMap<String, PathReport>,

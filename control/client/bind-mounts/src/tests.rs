@@ -344,14 +344,14 @@ fn unsendable_files_are_only_accepted_for_a_task_that_runs_beside_them() {
 }
 
 #[test]
-fn with_an_outdated_node_mounts_stay_as_they_are_and_no_volume_is_dropped() {
+fn without_a_survey_mounts_stay_as_they_are_and_no_volume_is_dropped() {
     let mut case = Case::outside();
     case.service("db", &["./data:/d"]);
-    case.survey.nodes.get_mut(&id("n3")).unwrap().is_outdated = true;
+    case.survey.nodes.clear();
     let plan = case.plan().unwrap();
-    assert!(plan.services["db"].mounts.is_empty() && warns(&plan, "upgrade n3"));
+    assert!(plan.services["db"].mounts.is_empty() && warns(&plan, "must exist on every node"));
     case.claim("shop_project-path.data", "n1", "db");
-    assert!(matches!(case.plan(), Err(PlanError::Outdated { .. })));
+    assert!(matches!(case.plan(), Err(PlanError::NoSurvey)));
 }
 
 #[test]

@@ -51,8 +51,8 @@ pub(crate) fn apply(
             member.spec.set_label(MAY_FINISH, "true");
         } else if member.intent.restart == Restart::No && !member.intent.is_in_profile {
             messages.warnings.push(format!(
-                "{} is restarted in spite of `restart: \"no\"`: upgrade the managers, or \
-                 set `deploy.restart_policy.condition: on-failure`",
+                "{} is restarted in spite of `restart: \"no\"`, because the daemon is Docker's \
+                 or is behind a socket proxy: set `deploy.restart_policy.condition: on-failure`",
                 member.name
             ));
         }

@@ -17,7 +17,7 @@ pub struct Cluster {
     pub local_networks: Vec<LocalNetwork>,
     /// The secrets and configs that the client may see.
     pub files: Vec<StoredFile>,
-    /// `None` while a manager is older than 0.5.
+    /// `None` for Docker's daemon, and behind a socket proxy.
     pub nodes: Option<Vec<NodeAbilities>>,
     /// The last complete revision, and then the incomplete ones that followed it.
     pub revisions: Vec<Revision>,

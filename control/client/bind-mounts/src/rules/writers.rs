@@ -84,7 +84,7 @@ impl<'a> Guard<'a> {
                 unchecked.extend(used.record.nodes.iter().cloned());
             }
         }
-        // If no node has listed its containers, the manager is too old to ask, which has its own warning.
+        // Nodes are asked for their containers only if a service or a mount is new.
         let listed = Nodes::from_iter(facts.survey.engines().map(|(node, _)| node.clone()));
         if !listed.is_empty() && !unchecked.is_subset(&listed) {
             let hosts = facts.survey.hostnames(unchecked.difference(&listed));

@@ -43,7 +43,7 @@ pub(super) async fn of_this_node(ctx: &ApiContext) -> Result<EngineReport, ApiEr
     .await?
 }
 
-/// Lacks the nodes that do not respond, or whose version is too old.
+/// Lacks the nodes that do not respond.
 pub(super) async fn collect(cluster: &Cluster, nodes: &[Node]) -> BTreeMap<NodeId, EngineReport> {
     let asked = nodes.iter().map(|node| cluster.post_at(node, REPORT, Bytes::new(), NODE_TIMEOUT));
     let mut reports = BTreeMap::new();

@@ -23,7 +23,7 @@ pub(super) const KEEP: &str = "/shoal/node-binds/keep";
 pub(super) const SEED_PREVIEW: &str = "/shoal/node-binds/seed-preview";
 pub(super) const SEED_SETTLE: &str = "/shoal/node-binds/seed-settle";
 pub(super) const PATH_PREVIEW: &str = "/shoal/node-binds/path-preview";
-/// Begins a volume's name among the paths of a report. Shoal 0.5 reports such a path as missing.
+/// Begins a volume's name among the paths of a report.
 pub(super) const VOLUME: &str = "volume:";
 
 /// The server of a network file system may not respond.

@@ -153,10 +153,7 @@ async fn ask_nodes(
             if !matches!(report.kind, PathKind::Missing | PathKind::Special) {
                 survey.copies.entry(volume.to_owned()).or_default().insert(id.clone());
             }
-            // Only a node that reports its engines knows that these names are volumes.
-            if report.kind != PathKind::Missing || found.engines.is_some() {
-                found.volumes.insert(volume.to_owned(), report);
-            }
+            found.volumes.insert(volume.to_owned(), report);
         }
     }
 }
@@ -214,7 +211,6 @@ fn of_state(
             hostname: node.hostname().to_owned(),
             is_available: node.status.state == NodeState::Ready
                 && node.availability == Availability::Active,
-            is_outdated: node.description.as_ref().is_some_and(|said| said.level.is_too_old()),
             tasks: state.tasks_of_node(&node.id).filter(|task| task.is_wanted()).count(),
             site: node.site.as_ref().map(|site| site.id).filter(|_| state.sites().are_several()),
             ..NodeSurvey::default()
