@@ -90,9 +90,9 @@ pub struct Captured {
     pub outside: Vec<String>,
     /// The set's [sequence number](super::SEQUENCE). `None` from 0.5.0.
     pub sequence: Option<i64>,
-    /// Disk space of the copy, bytes. 0 from 0.5.0.
+    /// Disk space of the copy, bytes.
     pub size: u64,
-    /// Whether the node keeps the set through an outage, and continues a download. Not from 0.5.0.
+    /// Whether the node keeps the set through an outage. Only 0.7.0 leaders read it.
     pub is_resumable: bool,
 }
 

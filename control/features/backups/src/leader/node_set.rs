@@ -25,14 +25,12 @@ pub(super) struct NodeSet<'a> {
     path: String,
     /// The commands whose responses have not ended.
     requests: Vec<Running>,
-    /// Whether the node keeps its copies through an outage.
-    is_resumable: bool,
 }
 
 impl<'a> NodeSet<'a> {
     pub(super) fn new(runner: &'a Runner, node: &'a str) -> NodeSet<'a> {
         let path = format!("/shoal/volumes/{}/set", shoal_identity::id::new());
-        NodeSet { runner, node, path, requests: Vec::new(), is_resumable: false }
+        NodeSet { runner, node, path, requests: Vec::new() }
     }
 
     /// Begins the set with copies of these places, as of one moment. The node numbers them above
@@ -44,8 +42,7 @@ impl<'a> NodeSet<'a> {
     ) -> Result<Vec<Captured>, Failure> {
         let reports: Vec<Captured> =
             self.post(&format!("?sequence={sequence}&resumable=1"), places).await?;
-        self.is_resumable = reports.iter().any(|report| report.is_resumable);
-        tracing::debug!(node = self.node, self.is_resumable, "the node has made its copies");
+        tracing::debug!(node = self.node, "the node has made its copies");
         Ok(reports)
     }
 
@@ -54,16 +51,13 @@ impl<'a> NodeSet<'a> {
         self.post::<Captured>("?sequence=0", &[]).await.map(drop)
     }
 
-    /// The command that downloads the archive of a part, through outages if the node supports that.
+    /// The command that downloads the archive of a part, and continues after an outage.
     pub(super) fn download(&self, part: usize) -> Result<Vec<OsString>, String> {
-        self.archive(if self.is_resumable { "download" } else { "get" }, part)
+        self.archive("download", part)
     }
 
     /// Makes the node delete its copies now.
     pub(super) async fn close(self) {
-        if !self.is_resumable {
-            return;
-        }
         let request = async {
             let line = self.runner.relay(self.node, "delete", &self.path)?;
             Runner::finish(Runner::start(&line)?).await
