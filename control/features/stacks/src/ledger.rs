@@ -63,11 +63,8 @@ pub(crate) struct Draft {
     content: Encoded,
     restores: Option<RevisionNumber>,
     is_unchanged: bool,
-    #[serde(default)]
     shared: BTreeSet<DataId>,
-    /// `None` from the API of an earlier version.
-    #[serde(default)]
-    calls: Option<DeclaredCalls>,
+    calls: DeclaredCalls,
 }
 
 impl Draft {
@@ -75,7 +72,7 @@ impl Draft {
         let Beginning { origin, content, restores, is_unchanged, mut shared } = beginning;
         // A deployer's mounts have been checked, so it can name no other stack's volume here.
         shared.retain(|volume| content.mounts.iter().any(|mount| mount.data == *volume));
-        let calls = Some(DeclaredCalls::of(stack, &content));
+        let calls = DeclaredCalls::of(stack, &content);
         let content = Encoded::new(&content)?;
         Ok(pack(&Draft { origin, content, restores, is_unchanged, shared, calls })?.into())
     }
@@ -241,10 +238,10 @@ fn begin(
         lease.revision = Some(revision.number);
         revisions::append(state, stack, revision, permit.cloned())?
     };
-    match calls {
-        Some(calls) if calls.0.is_empty() => changes.extend(DECLARED_CALLS.remove(state, stack)),
-        Some(calls) => changes.extend(DECLARED_CALLS.put(state, stack, &calls)?),
-        None => {}
+    if calls.0.is_empty() {
+        changes.extend(DECLARED_CALLS.remove(state, stack));
+    } else {
+        changes.extend(DECLARED_CALLS.put(state, stack, &calls)?);
     }
     changes.extend(usage::allow_sharing(state, stack, &shared)?);
     changes.extend(LEASES.put(state, stack, &lease)?);
