@@ -141,16 +141,16 @@ mod tests {
     #[test]
     fn nodes_without_a_report_are_named_with_the_reason() {
         let mut archive = Archive::new(Redactor::default());
-        archive.add_node("old", Report::from_response(StatusCode::NOT_FOUND, b"{}")).unwrap();
+        archive.add_node("bad", Report::from_response(StatusCode::NOT_FOUND, b"{}")).unwrap();
         archive.add_node("odd", Report::from_response(StatusCode::OK, b"[1")).unwrap();
         let error = ApiError::bad("no\nSWMKEY-1-abc");
         archive.add_node("far", Err(Missing::Unreachable(error))).unwrap();
         let bundle = archive.finish().unwrap();
-        assert!(bundle.warnings[0].starts_with("old is missing: its version of Shoal"));
+        assert!(bundle.warnings[0].starts_with("bad is missing: it responded with 404"));
         assert!(bundle.warnings[1].starts_with("odd is missing: it responded with 200 OK and no"));
         assert!(bundle.warnings[2].starts_with("far is missing: no [redacted]; run"));
         let files = unpack(&bundle);
         assert_eq!(files["shoal-support/warnings.txt"].trim_end(), bundle.warnings.join("\n"));
-        assert!(files["shoal-support/nodes/old/missing.txt"].contains("upgrade it"));
+        assert!(files["shoal-support/nodes/bad/missing.txt"].contains("on that node"));
     }
 }

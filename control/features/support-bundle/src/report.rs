@@ -35,8 +35,6 @@ pub(crate) struct Report {
 /// Why a node has no report.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Missing {
-    #[error("its version of Shoal has no support bundles; upgrade it")]
-    EarlierVersion,
     #[error("{0}; run `shoal support-bundle` on that node")]
     Unreachable(ApiError),
     #[error("it responded with {0} and no report; run `shoal support-bundle` on that node")]
@@ -49,7 +47,6 @@ impl Report {
     pub(crate) fn from_response(status: StatusCode, body: &[u8]) -> Result<Report, Missing> {
         match status {
             StatusCode::OK => serde_json::from_slice(body).map_err(|_| Missing::Invalid(status)),
-            StatusCode::NOT_FOUND => Err(Missing::EarlierVersion),
             _ => Err(Missing::Invalid(status)),
         }
     }
