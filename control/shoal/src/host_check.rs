@@ -76,7 +76,7 @@ pub(crate) async fn with_network(
 
 async fn probe(addr: SocketAddr) -> ManagerProbe {
     match fetch_clock_offset(addr).await {
-        Ok(clock_ahead_seconds) => ManagerProbe { addr, error: None, clock_ahead_seconds },
+        Ok(seconds) => ManagerProbe { addr, error: None, clock_ahead_seconds: Some(seconds) },
         Err(error) => {
             ManagerProbe { addr, error: Some(error.to_string()), clock_ahead_seconds: None }
         }

@@ -185,8 +185,6 @@ impl Membership {
         certificate: NodeCertificate,
         managers: &[SocketAddr],
     ) -> Result<()> {
-        // A manager of an earlier version names this port only with the certificate.
-        self.check_data_path_port(record.data_path_port)?;
         self.save_state(&record, &certificate)?;
         let manager = match (certificate.identity().role, record.listen) {
             (Role::Manager, Some(listen)) => {

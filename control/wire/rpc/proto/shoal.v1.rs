@@ -6,7 +6,7 @@ pub struct RootReply {
     /// PEM
     #[prost(string, tag = "1")]
     pub certificate: ::prost::alloc::string::String,
-    /// the manager's clock, ns since the epoch; 0: an earlier version
+    /// the manager's clock, ns since the epoch
     #[prost(int64, tag = "2")]
     pub time: i64,
     /// UDP port of the overlay; 0: an earlier version

@@ -298,17 +298,13 @@ pub async fn fetch_root(
 }
 
 /// Asks the manager at `addr` for its time, and returns the seconds by which this host's clock is
-/// ahead of it. The answer is for messages only: the manager's certificate is not checked. `None`:
-/// the manager is of an earlier version.
+/// ahead of it. The answer is for messages only: the manager's certificate is not checked.
 #[boxed]
-pub async fn fetch_clock_offset(addr: SocketAddr) -> Result<Option<i64>, IdentityError> {
+pub async fn fetch_clock_offset(addr: SocketAddr) -> Result<i64, IdentityError> {
     let time = request_root(addr).await?.time;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
-    match time {
-        0 => Ok(None),
-        time => Ok(Some(now.saturating_sub(time) / 1_000_000_000)),
-    }
+    Ok(now.saturating_sub(time) / 1_000_000_000)
 }
 
 async fn request_root(addr: SocketAddr) -> Result<RootReply, IdentityError> {

@@ -391,7 +391,7 @@ async fn a_root_with_another_digest_is_not_believed() {
     let server = start(&cluster.node(Role::Manager)).await;
     let root = fetch_root(server.addr, cluster.ca.digest()).await.unwrap();
     let ahead = fetch_clock_offset(server.addr).await.unwrap();
-    assert!(ahead.is_some_and(|seconds| seconds > 1_000_000), "{ahead:?}");
+    assert!(ahead > 1_000_000, "{ahead}");
     assert_eq!(&root, cluster.ca.certificate());
     let error = fetch_root(server.addr, other.ca.digest()).await.unwrap_err();
     assert!(matches!(error, IdentityError::WrongRoot { .. }));
