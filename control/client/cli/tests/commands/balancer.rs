@@ -4,12 +4,7 @@ use shoal_api::{
     memory::MemorySwarm,
     testserver::{TestServer, run},
 };
-use std::{
-    io::{Read, Write},
-    os::unix::net::UnixListener,
-    process::{Command, Output},
-    thread,
-};
+use std::process::{Command, Output};
 
 fn ours(host: &str, args: &[&str]) -> Output {
     let mut command = Command::new(SHOAL);
@@ -99,21 +94,4 @@ fn top_and_flows_show_the_requests_of_each_pair() {
     assert!(json.contains(r#""ErrorRate":1.0"#) && json.contains("TimeNano"), "{json}");
     let unknown = ours(&server.host(), &["top", "--requests", "none"]);
     assert!(String::from_utf8_lossy(&unknown.stderr).contains("service none not found"));
-}
-
-#[test]
-fn an_older_daemon_is_named_as_such() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("old.sock");
-    let listener = UnixListener::bind(&path).unwrap();
-    thread::spawn(move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        let _ = stream.read(&mut [0; 4096]);
-        let body = "{\"message\":\"page not found\"}";
-        let head = format!("HTTP/1.1 404 Not Found\r\nContent-Length: {}\r\n\r\n", body.len());
-        stream.write_all((head + body).as_bytes()).unwrap();
-    });
-    let out = ours(&format!("unix://{}", path.display()), &["flows"]);
-    let message = String::from_utf8_lossy(&out.stderr).into_owned();
-    assert!(message.contains("the daemon does not support this command"), "{message}");
 }

@@ -97,3 +97,9 @@ fn the_code_decides_and_the_wording_only_without_codes() {
     assert!(lacks_route("404 X\r\nShoal-Protocol: 7\r\nShoal-Error: no-such-route", "{}"));
     assert!(!lacks_route("404 X\r\nShoal-Protocol: 9\r\nShoal-Error: new-code", worded));
 }
+
+#[test]
+fn a_command_that_streams_names_a_daemon_without_its_route() {
+    let Outcome { errors, .. } = against("404 X", r#"{"message":"page not found"}"#, "flows");
+    assert!(errors.contains("the daemon does not support this command"), "{errors}");
+}
