@@ -149,28 +149,7 @@ fn a_deployer_s_project_is_seeded_merged_moved_and_never_overwrites_a_task() {
 }
 
 #[test]
-fn the_status_warns_of_a_writable_host_path_until_a_label_keeps_the_task() {
-    let cluster = own_swarm(2);
-    let one = cluster.node(0);
-    for node in cluster.nodes() {
-        sh(node, "mkdir /var/lib/rows");
-    }
-    sh(
-        one,
-        "shoal service create -q --name db --update-monitor 100ms --mount type=bind,src=/var/lib/rows,dst=/d shoal-web:1",
-    );
-    advised(one, "bind-not-kept", "service db")
-        .follow("shoal service update --label-add *=keep *", &[]);
-    sh_until(
-        one,
-        "shoal volume where | xargs",
-        &format!("/var/lib/rows {} db", node_of(one, "db")),
-    );
-    assert_eq!(sh(one, "shoal service ps -q db | wc -l"), "1");
-}
-
-#[test]
-fn a_conversion_keeps_the_last_write_and_a_failed_one_changes_nothing() {
+fn a_host_path_is_converted_with_its_last_write_or_kept_by_a_label() {
     let cluster = own_swarm(2);
     let manager = cluster.node(0);
     let worker = cluster.node(1);
@@ -204,4 +183,25 @@ fn a_conversion_keeps_the_last_write_and_a_failed_one_changes_nothing() {
     assert!(sh(manager, "shoal volume convert /var/lib/rows shop_db-d").contains("already"));
     sh_fails(manager, "shoal volume rm -f shop_db-d", "run the command there");
     assert_eq!(manager.api("DELETE", "/volumes/shop_db-d?force=1", "").unwrap().status, 204);
+
+    the_status_warns_of_a_writable_host_path_until_a_label_keeps_the_task(&cluster);
+}
+
+fn the_status_warns_of_a_writable_host_path_until_a_label_keeps_the_task(cluster: &Cluster) {
+    let one = cluster.node(0);
+    for node in cluster.nodes() {
+        sh(node, "mkdir /var/lib/notes");
+    }
+    sh(
+        one,
+        "shoal service create -q --name db --update-monitor 100ms --mount type=bind,src=/var/lib/notes,dst=/d shoal-web:1",
+    );
+    advised(one, "bind-not-kept", "service db")
+        .follow("shoal service update --label-add *=keep *", &[]);
+    sh_until(
+        one,
+        "shoal volume where | xargs",
+        &format!("/var/lib/notes {} db", node_of(one, "db")),
+    );
+    assert_eq!(sh(one, "shoal service ps -q db | wc -l"), "1");
 }

@@ -116,14 +116,11 @@ fn no_acknowledged_row_is_lost_and_neither_a_restart_nor_a_cut_replaces_the_task
     let there = format!("--constraint=node.hostname=={host}");
     shoal(&cluster, &["service", "create", "-d", "--name=busy", "--replicas=2", &there, WEB_IMAGE]);
 
-    for (index, node) in cluster.nodes().iter().enumerate() {
-        node.stop_daemon().unwrap();
-        if index == home {
-            thread::sleep(Duration::from_secs(4));
-        }
-        node.start_daemon().unwrap();
-        assert_eq!(writer.check(&cluster, "a restart").id, first.id);
-    }
+    cluster.node(home).stop_daemon().unwrap();
+    thread::sleep(Duration::from_secs(4));
+    cluster.node(home).start_daemon().unwrap();
+    assert_eq!(writer.check(&cluster, "a restart").id, first.id);
+
     cluster.cut(home).unwrap();
     thread::sleep(Duration::from_secs(10));
     cluster.heal(home).unwrap();

@@ -76,7 +76,7 @@ fn debug_logs_follow_a_task_to_its_first_connection_without_its_secrets() {
 }
 
 #[test]
-fn debug_logs_follow_a_request_to_another_node_without_its_contents_or_keys() {
+fn debug_logs_follow_a_request_and_a_volume_to_another_node_without_contents_or_keys() {
     let cluster = own_swarm(2);
     let manager = cluster.node(0);
     let worker = cluster.node(1);
@@ -115,21 +115,17 @@ fn debug_logs_follow_a_request_to_another_node_without_its_contents_or_keys() {
         assert_not_logged(node, &[key.trim(), &token, "PRIVATE KEY"]);
         assert_not_logged(node, &SECRETS);
     }
+
+    follow_a_volume_move(&mut scene, manager, worker);
 }
 
-#[test]
-fn debug_logs_follow_a_volume_move_without_its_data() {
-    let cluster = own_swarm(2);
-    let source = cluster.node(0);
-    let target = cluster.node(1);
-    cluster.load_image(&web_image().unwrap()).unwrap();
+fn follow_a_volume_move(scene: &mut Scene<'_>, source: &Node, target: &Node) {
     let copies =
         "shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.State}} {{.Services}};'";
     sh(source, "shoal volume create data; echo classified-row >volumes/data/_data/rows");
     sh_until(source, copies, "data node1");
     // The target receives the service's settings with the volume.
     let options = ["--mount", "src=data,dst=/data", "--env", "KEY=classified-value"];
-    let mut scene = Scene::on(&cluster);
     scene.service("app", 1, &options, &[]);
     sh_until(source, copies, "data node1 current app;");
     sh(source, "shoal volume move data node2");

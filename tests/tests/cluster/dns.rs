@@ -16,7 +16,7 @@ fn look_up(scene: &Scene<'_>, from: &RunningTask, name: &str) -> BTreeSet<IpAddr
 }
 
 #[test]
-fn a_service_is_its_vip_and_tasks_dot_service_its_tasks() {
+fn a_service_is_its_vip_until_it_is_removed_and_tasks_dot_service_its_tasks() {
     let cluster = cluster();
     let mut scene = Scene::on(&cluster);
     scene.network("dns-app", &[]);
@@ -32,6 +32,13 @@ fn a_service_is_its_vip_and_tasks_dot_service_its_tasks() {
         ensure!(found == BTreeSet::from([vip]), "dns-web is {found:?}, not {vip}");
         let found = look_up(&scene, &probe, "tasks.dns-web");
         ensure!(found == all, "tasks.dns-web is {found:?}, not {all:?}");
+        Ok(())
+    })
+    .unwrap();
+
+    scene.docker(&["service", "rm", "dns-web"]);
+    wait_for("no name", patiently(), || {
+        ensure!(look_up(&scene, &probe, "dns-web").is_empty());
         Ok(())
     })
     .unwrap();
@@ -59,28 +66,6 @@ fn the_host_name_of_a_task_is_the_address_at_which_its_neighbours_reach_it() {
         })
         .unwrap();
     }
-}
-
-#[test]
-fn a_name_is_gone_with_its_service() {
-    let cluster = cluster();
-    let mut scene = Scene::on(&cluster);
-    scene.network("dns-gone", &[]);
-    scene.begin("dns-gone-web", 1, &["--network", "dns-gone"], &[]);
-    let probe = scene.probe("dns-gone-probe", "dns-gone");
-    scene.tasks("dns-gone-web", 1);
-    let found = |name| !look_up(&scene, &probe, name).is_empty();
-    wait_for("the name", patiently(), || {
-        ensure!(found("dns-gone-web"));
-        Ok(())
-    })
-    .unwrap();
-    scene.docker(&["service", "rm", "dns-gone-web"]);
-    wait_for("no name", patiently(), || {
-        ensure!(!found("dns-gone-web"));
-        Ok(())
-    })
-    .unwrap();
 }
 
 #[test]

@@ -45,6 +45,13 @@ fn form_swarm(cluster: &Cluster) {
     expect(cluster.client(0), true, &[(cluster.node(1).addr(), 8080)]);
 }
 
+/// Publishes a port of a single container. Returns it and the port of the service `web`, in both
+/// families.
+fn publish_beside_web(node: &Node) -> Vec<Port> {
+    node.docker(&["run", "-d", "-p", "8081:80", WEB_IMAGE]).unwrap().ok().unwrap();
+    [8080, 8081].map(|port| [(node.addr(), port), (node.addr6(), port)]).concat()
+}
+
 /// Whether a new container reaches a server of its host.
 fn container_reaches(node: &Node) -> bool {
     let server = node.in_network(|| TcpListener::bind(("0.0.0.0", HOSTS_PORT))).unwrap().unwrap();
@@ -64,7 +71,7 @@ fn datagram_arrives(from: &Host, node: &Node) -> bool {
 }
 
 #[test]
-fn ufws_application_opens_the_ports_of_the_cluster() {
+fn ufw_opens_the_ports_of_the_cluster_the_host_and_published_ports() {
     let Some((cluster, firewalls)) = two_nodes("ufw") else { return };
     let (node, other) = (cluster.node(0), cluster.node(1));
     firewalls.start_ufw().unwrap();
@@ -76,10 +83,25 @@ fn ufws_application_opens_the_ports_of_the_cluster() {
     assert!(!container_reaches(node));
     firewalls.run(&["ufw", "allow", "in", "on", "shoal-host"]).unwrap();
     assert!(container_reaches(node));
+
+    let ports = publish_beside_web(node);
+    expect(cluster.client(0), false, &ports);
+    // The daemon does not see the files of the firewalls.
+    sh(
+        node,
+        "mkdir -p etc/ufw; echo ENABLED=yes >etc/ufw/ufw.conf; : >etc/resolv.conf
+         mount -t overlay -o lowerdir=$PWD/etc:/etc etc /etc",
+    );
+    firewalls.run(&["ufw", "allow", "8081/tcp"]).unwrap();
+    sh_until(node, "shoal status | grep -c 'ufw allow'", "1");
+    let closed = advised(node, "port-closed", "node node1");
+    firewalls.run(&["sh", "-c", &closed.command("ufw allow */*", &[])]).unwrap();
+    closed.gone();
+    expect(cluster.client(0), true, &ports);
 }
 
 #[test]
-fn firewallds_service_opens_the_ports_of_the_cluster_and_its_zone_the_host() {
+fn firewalld_opens_the_ports_of_the_cluster_the_host_and_after_a_reload_published_ports() {
     let Some((cluster, firewalls)) = two_nodes("firewalld") else { return };
     let (node, other) = (cluster.node(0), cluster.node(1));
     firewalls.start_firewalld().unwrap();
@@ -91,6 +113,18 @@ fn firewallds_service_opens_the_ports_of_the_cluster_and_its_zone_the_host() {
     assert!(container_reaches(node));
     let _server = node.in_network(|| TcpListener::bind(("0.0.0.0", HOSTS_PORT))).unwrap().unwrap();
     assert!(!connects(other, node.addr(), HOSTS_PORT), "the zone is for containers alone");
+
+    let ports = publish_beside_web(node);
+    expect(cluster.client(0), false, &ports);
+    // The remedy reloads the rules.
+    firewalls.run(&["firewall-cmd", "--permanent", "--add-service=shoal"]).unwrap();
+    firewalls.run(&["firewall-cmd", "--permanent", "--add-port=8081/tcp"]).unwrap();
+    let closed = advised(node, "port-closed", "node node1");
+    let open =
+        closed.command("firewall-cmd --permanent --add-port=* && firewall-cmd --reload", &[]);
+    firewalls.run(&["sh", "-c", &open]).unwrap();
+    closed.gone();
+    expect(cluster.client(0), true, &ports);
 }
 
 #[test]
@@ -124,57 +158,15 @@ fn fail2ban_on_a_worker_bans_a_client_on_all_nodes_by_the_packages_action() {
     expect(client, true, &ports);
 }
 
-/// One node that publishes a port of the routing mesh and one of a single container. Returns both
-/// ports in both families, which the first client reaches.
-fn serving_node(what: &str) -> Option<(Cluster, Firewalls, Vec<Port>)> {
-    let cluster = Cluster::builder().clients(2).swarm().start().unwrap();
-    let node = cluster.node(0);
-    let firewalls = Firewalls::install(node, what).unwrap()?;
-    cluster.load_image(&web_image().unwrap()).unwrap();
-    node.docker(&["service", "create", "-d", "-p", "8080:80", WEB_IMAGE]).unwrap().ok().unwrap();
-    node.docker(&["run", "-d", "-p", "8081:80", WEB_IMAGE]).unwrap().ok().unwrap();
-    let ports = [8080, 8081].map(|port| [(node.addr(), port), (node.addr6(), port)]).concat();
-    expect(cluster.client(0), true, &ports);
-    Some((cluster, firewalls, ports))
-}
-
-#[test]
-fn ufw_closes_and_opens_published_ports() {
-    let Some((cluster, firewalls, ports)) = serving_node("ufw") else { return };
-    firewalls.start_ufw().unwrap();
-    expect(cluster.client(0), false, &ports);
-    let node = cluster.node(0);
-    // The daemon does not see the files of the firewalls.
-    sh(
-        node,
-        "mkdir -p etc/ufw; echo ENABLED=yes >etc/ufw/ufw.conf; : >etc/resolv.conf
-         mount -t overlay -o lowerdir=$PWD/etc:/etc etc /etc",
-    );
-    firewalls.run(&["ufw", "allow", "8081/tcp"]).unwrap();
-    sh_until(node, "shoal status | grep -c 'ufw allow'", "1");
-    let closed = advised(node, "port-closed", "node node1");
-    firewalls.run(&["sh", "-c", &closed.command("ufw allow */*", &[])]).unwrap();
-    closed.gone();
-    expect(cluster.client(0), true, &ports);
-}
-
-#[test]
-fn firewalld_closes_and_opens_published_ports_also_after_a_reload() {
-    let Some((cluster, firewalls, ports)) = serving_node("firewalld") else { return };
-    firewalls.start_firewalld().unwrap();
-    expect(cluster.client(0), false, &ports);
-    firewalls.run(&["firewall-cmd", "--permanent", "--add-port=8081/tcp"]).unwrap();
-    let closed = advised(cluster.node(0), "port-closed", "node node1");
-    let open =
-        closed.command("firewall-cmd --permanent --add-port=* && firewall-cmd --reload", &[]);
-    firewalls.run(&["sh", "-c", &open]).unwrap();
-    closed.gone();
-    expect(cluster.client(0), true, &ports);
-}
-
 #[test]
 fn fail2bans_own_action_for_nftables_closes_and_opens_published_ports() {
-    let Some((cluster, firewalls, ports)) = serving_node("fail2ban") else { return };
+    let cluster = Cluster::builder().clients(2).swarm().start().unwrap();
+    let node = cluster.node(0);
+    let Some(firewalls) = Firewalls::install(node, "fail2ban").unwrap() else { return };
+    cluster.load_image(&web_image().unwrap()).unwrap();
+    sh(node, &format!("shoal service create -d --name web -p 8080:80 {WEB_IMAGE}"));
+    let ports = publish_beside_web(node);
+    expect(cluster.client(0), true, &ports);
     firewalls.start_fail2ban(&["banaction = nftables", "port = 8080,8081"]).unwrap();
     let (v4, v6) = address(Segment::Clients, 0);
     for client in [v4, v6] {

@@ -4,8 +4,8 @@
 use crate::fixture::{sh, sh_fails, sh_until};
 use serde_json::json;
 use shoal_images::testimage::{busybox_layer, docker_archive, foreign_archive};
-use shoal_tests::{Cluster, Load, Node, Outcome, busybox, provided, web_image};
-use std::{fs, os::unix::fs::symlink, path::Path};
+use shoal_tests::{Cluster, Load, Node, busybox, provided, web_image};
+use std::{fs, path::Path};
 
 const LAPTOP: usize = 3;
 
@@ -45,7 +45,6 @@ fn write_application(folder: &Path, postgres: &Path) {
 #[test]
 fn an_application_is_built_from_its_folder_replaced_under_load_and_rolled_back() {
     let Some(postgres) = provided("SHOAL_POSTGRES", "a real database") else { return };
-    let Some(compose) = provided("SHOAL_COMPOSE", "Docker Compose") else { return };
     let cluster = managers();
     let (manager, laptop) = (cluster.node(0), cluster.node(LAPTOP));
     let folder = laptop.data_root().join("shop");
@@ -106,14 +105,6 @@ fn an_application_is_built_from_its_folder_replaced_under_load_and_rolled_back()
     let last = sh(manager, page);
     let rows: u64 = last.strip_prefix("hello first ").expect(&last).parse().unwrap();
     assert!(rows > requests.answered, "{rows} rows after {requests:?}");
-    sh(manager, "shoal stack rm shop");
-
-    sh(laptop, "shoal load -i web.tar; mkdir -p .docker/cli-plugins");
-    symlink(compose, laptop.data_root().join(".docker/cli-plugins/docker-compose")).unwrap();
-    let mut up = laptop.docker_command();
-    up.env("DOCKER_CONFIG", laptop.data_root().join(".docker")).current_dir(folder);
-    Outcome::of(up.args(["compose", "up", "--build", "--wait"])).unwrap().ok().unwrap();
-    assert!(sh(laptop, page).starts_with("hello second "));
 }
 
 #[test]

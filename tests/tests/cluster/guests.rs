@@ -46,7 +46,7 @@ fn shop() -> Cluster {
 }
 
 #[test]
-fn a_guest_finds_services_by_name_also_after_a_restart_until_it_is_revoked() {
+fn a_guest_finds_services_until_it_is_revoked_and_the_next_one_obeys_the_policies() {
     let cluster = shop();
     let [one, two] = [0, 1].map(|index| cluster.node(index));
     sh_fails(two, "shoal network invite back laptop", "not a swarm manager");
@@ -78,11 +78,11 @@ fn a_guest_finds_services_by_name_also_after_a_restart_until_it_is_revoked() {
     on_laptop(&cluster, "kill $(cat connect.pid)").unwrap();
     sh_until(one, "head -1 resolv.conf", "nameserver 127.0.0.1");
     assert_eq!(sh(one, "ss -Hlun sport = 4790"), "");
+
+    wireguard_go_reaches_what_the_policies_allow_and_nothing_else(&cluster);
 }
 
-#[test]
-fn wireguard_go_reaches_what_the_policies_of_its_network_allow_and_nothing_else() {
-    let cluster = shop();
+fn wireguard_go_reaches_what_the_policies_allow_and_nothing_else(cluster: &Cluster) {
     cluster.expect_drops(LbDrop::Denied);
     cluster.expect_drops(LbDrop::OtherNetwork);
     let one = cluster.node(0);
@@ -92,12 +92,12 @@ fn wireguard_go_reaches_what_the_policies_of_its_network_allow_and_nothing_else(
         shoal network invite back laptop >guest.conf");
     let [apart, db] =
         ["apart", "db"].map(|name| cluster.wait_for_tasks(name, 1, patiently()).unwrap().remove(0));
-    on_laptop(&cluster, WIREGUARD_GO).unwrap();
-    reaches(&cluster, "web");
+    on_laptop(cluster, WIREGUARD_GO).unwrap();
+    reaches(cluster, "web");
     let published = format!("{}:8080", cluster.node(1).addr());
-    reaches(&cluster, &published);
-    on_laptop(&cluster, &format!("ip route add {} dev guest", cluster.node(1).addr())).unwrap();
-    let gateway = on_laptop(&cluster, "cut -d' ' -f2 /etc/resolv.conf").unwrap();
+    reaches(cluster, &published);
+    on_laptop(cluster, &format!("ip route add {} dev guest", cluster.node(1).addr())).unwrap();
+    let gateway = on_laptop(cluster, "cut -d' ' -f2 /etc/resolv.conf").unwrap();
     let [db, apart] = [(db, "back"), (apart, "other")].map(|(task, network)| {
         task.address_on(&cluster.network_id(network).unwrap()).unwrap().to_string()
     });
@@ -105,12 +105,11 @@ fn wireguard_go_reaches_what_the_policies_of_its_network_allow_and_nothing_else(
     let gateway = format!("{gateway}:8080");
     scope(|scope| {
         for host in ["db", &db, &apart, &published, &gateway] {
-            let cluster = &cluster;
             scope.spawn(move || assert!(get(cluster, host).is_err(), "{host}"));
         }
     });
     sh(one, "shoal service update -d --label-add shoal.policy.allow-from=guest.laptop:80 db");
-    reaches(&cluster, "db");
+    reaches(cluster, "db");
 
     sh(one, "shoal network invite --for 2s back brief");
     sleep(Duration::from_secs(3));

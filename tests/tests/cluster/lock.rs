@@ -373,7 +373,7 @@ fn a_manager_that_has_restarted_is_unlocked_as_the_status_of_the_others_advises(
 }
 
 #[test]
-fn a_printed_key_unlocks_a_manager_that_is_killed_right_after_the_command() {
+fn a_single_manager_takes_a_key_printed_just_before_a_kill_and_leaves_cleanly_while_locked() {
     let cluster = own_swarm(1);
     let node = cluster.node(0);
     let rotate = "shoal swarm unlock-key --rotate -q";
@@ -383,12 +383,7 @@ fn a_printed_key_unlocks_a_manager_that_is_killed_right_after_the_command() {
     assert_eq!(unlock(node, &key).unwrap().0, 200);
     sh(node, "shoal swarm update --autolock=false");
     assert_eq!(sealed(node).unwrap(), (false, false));
-}
 
-#[test]
-fn a_locked_manager_that_leaves_by_force_keeps_no_task_and_no_tunnel() {
-    let cluster = own_swarm(1);
-    let node = cluster.node(0);
     sh(node, "shoal service create -d --name web -p 8080:80 shoal-web:1");
     cluster.wait_for_tasks("web", 1, patiently()).unwrap();
     sh(node, "shoal http enable --ca own; shoal swarm update --autolock=true");

@@ -155,12 +155,6 @@ pub(super) fn pause_many_readers(cluster: &Cluster, manager: &Node) {
     assert!(nodes.lines().all(|status| status == "Ready"), "{nodes}");
 }
 
-#[test]
-fn readers_who_pause_take_no_task_and_no_node_down() {
-    let cluster = cluster();
-    pause_many_readers(&cluster, cluster.node(0));
-}
-
 /// The client fails like Docker's would, as a log without the lines of an unreachable node is
 /// incomplete.
 #[test]

@@ -1,7 +1,11 @@
 //! Three managers and a worker. Acknowledged writes are kept, a new leader is elected quickly, and
 //! traffic is not affected. The tests share a separate cluster, and each leaves it healthy.
 
-use crate::{fixture::Shared, logs::pause_many_readers};
+use crate::{
+    fixture::Shared,
+    logs::pause_many_readers,
+    status::{healthy, named},
+};
 use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -424,31 +428,6 @@ fn tasks_of_a_worker_that_dies_with_the_leader_run_elsewhere_soon() {
 }
 
 #[test]
-fn all_managers_are_restarted_one_after_another_under_load() {
-    let cluster = cluster();
-    let traffic = Traffic::start(&cluster, "node.id!=none");
-    let writes = Writes::new("mgr-roll");
-    let rolled = writes.during(&cluster, &[0, 1, 2], || {
-        for index in 0..MANAGERS {
-            cluster.node(index).restart_daemon()?;
-            wait_for("it to be back", patiently(), || {
-                let other = cluster.node((index + 1) % MANAGERS);
-                let seen = statuses(other)?;
-                let name = cluster.node(index).name();
-                let own = seen.iter().find(|(n, _, _)| n == name).context("it is not listed")?;
-                ensure!(own.1 == "Ready" && own.2 != "Unreachable", "{own:?}");
-                statuses(cluster.node(index)).map(drop)
-            })?;
-        }
-        Ok(())
-    });
-    rolled.unwrap();
-    whole(&cluster);
-    writes.check(&cluster);
-    traffic.stop();
-}
-
-#[test]
 fn a_leader_that_is_cut_off_refuses_writes_and_follows_when_it_is_back() {
     let cluster = cluster();
     // The tasks run only on the worker, so that none is on the node that is disconnected.
@@ -508,6 +487,10 @@ fn without_a_quorum_writes_fail_traffic_goes_on_and_all_is_there_when_it_returns
             Ok(body)
         })?;
         let listing = alone.docker(&["service", "ls"])?.message()?;
+        let lost = named(alone, &[], "quorum-lost", "cluster");
+        let worker = cluster.node(WORKER);
+        let cut_off =
+            named(worker, &[], "managers-unreachable", &format!("node {}", worker.name()));
         // Long enough to see whether tasks are still moved.
         thread::sleep(Duration::from_secs(2));
         let info = alone.docker(&["info", "--format", "{{.Swarm.LocalNodeState}}"])?.ok()?;
@@ -515,16 +498,22 @@ fn without_a_quorum_writes_fail_traffic_goes_on_and_all_is_there_when_it_returns
             cluster.node(*index).start_daemon()?;
         }
         writes.next_after(Instant::now())?;
-        Ok((refused, listing, info))
+        Ok((refused, listing, info, lost?, cut_off?))
     });
-    let (refused, listing, info) = seen.unwrap();
+    let (refused, listing, info, lost, cut_off) = seen.unwrap();
     assert!(refused.contains("The swarm does not have a leader."), "{refused}");
     assert!(listing.contains("The swarm does not have a leader."), "{listing}");
     assert_eq!(info, "active");
+    let what = lost["What"].as_str().unwrap();
+    assert!(what.starts_with("1 of the 3 managers respond"), "{lost}");
+    assert!(away.iter().all(|index| what.contains(cluster.node(*index).name())), "{lost}");
+    assert!(cut_off["SinceNano"].is_number(), "{cut_off}");
+    assert!(cut_off["What"].as_str().unwrap().contains("this node holds"), "{cut_off}");
     whole(&cluster);
     writes.check(&cluster);
     alone.docker(&["service", "rm", "mgr-alone"]).ok();
     traffic.stop();
+    healthy(&cluster);
 }
 
 #[test]

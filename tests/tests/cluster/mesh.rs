@@ -340,6 +340,11 @@ fn a_policy_holds_with_the_proxy_and_without_it_and_the_proxy_outlives_its_daemo
     .unwrap();
     node.start_daemon().unwrap();
     spread(cluster, &web, "api 8000", 2);
+
+    update(&scene, "--label-rm shoal.policy.allow-from api");
+    let options = ["--network=app", &on_node(cluster, 0)];
+    let near = service(&mut scene, "near", 1, &options, &["sleep", "3600"]).remove(0);
+    a_kept_connection_leaves_a_node_that_is_cut_off(cluster, &near);
 }
 
 fn on_node(cluster: &Cluster, node: usize) -> String {
@@ -401,17 +406,10 @@ fn a_stop_waits_for_the_requests_of_proxies_and_not_for_a_client_with_a_small_wi
     }
 }
 
-#[test]
-fn a_request_on_a_kept_connection_leaves_a_node_that_is_cut_off() {
-    let cluster = &Cluster::builder().nodes(2).swarm().start().unwrap();
-    cluster.load_image(&shoal_tests::web_image().unwrap()).unwrap();
-    let mut scene = Scene::on(cluster);
-    scene.network("app", &[]);
-    service(&mut scene, "api", 2, &["--network=app", HTTP], &GUNICORN);
-    let options = ["--network=app", &on_node(cluster, 0)];
-    let web = service(&mut scene, "web", 1, &options, &["sleep", "3600"]).remove(0);
-    spread(cluster, &web, "api 8000", 2);
-    let mut timed = client(cluster, &web, "timed api 8000");
+/// `web` is on the first of two nodes, and each has a task of `api`.
+fn a_kept_connection_leaves_a_node_that_is_cut_off(cluster: &Cluster, web: &RunningTask) {
+    spread(cluster, web, "api 8000", 2);
+    let mut timed = client(cluster, web, "timed api 8000");
     let mut lines = BufReader::new(timed.stdout.take().unwrap()).lines();
     let mut longest_ms = || {
         writeln!(timed.stdin.as_ref().unwrap()).unwrap();

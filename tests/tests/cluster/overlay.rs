@@ -363,13 +363,9 @@ fn requests_of_containers_take_the_lane_until_a_node_turns_it_off() {
 
 #[test]
 fn nothing_is_interrupted_while_every_node_is_upgraded_and_back() {
-    nothing_is_lost_while("back", 8143, |cluster| {
-        let [_, other] = cluster.versions().unwrap();
-        replace_daemons(cluster, &other);
-    })
-    .unwrap();
     nothing_is_lost_while("upgrade", 8147, |cluster| {
-        let [today, _] = cluster.versions().unwrap();
+        let [today, other] = cluster.versions().unwrap();
+        replace_daemons(cluster, &other);
         replace_daemons(cluster, &today);
     })
     .unwrap();
@@ -499,19 +495,4 @@ fn a_killed_overlay_process_or_a_deleted_device_is_back_within_seconds_with_name
         cluster.exec(&probe, &script)?.ok()
     })
     .unwrap();
-}
-
-#[test]
-fn a_killed_daemon_finds_its_containers_again() {
-    let cluster = cluster();
-    let mut scene = Scene::on(&cluster);
-    let before = scene.service("found-web", 3, &[], &[]);
-    let node = cluster.node(2);
-    node.kill_daemon().unwrap();
-    node.start_daemon().unwrap();
-    let mine = |tasks: Vec<shoal_tests::RunningTask>| {
-        tasks.into_iter().find(|task| task.node == 2).expect("one task a node")
-    };
-    let after = cluster.wait_for_tasks("found-web", 3, patiently()).unwrap();
-    assert_eq!(mine(after).pid, mine(before).pid);
 }

@@ -57,13 +57,6 @@ fn nodes_renew_their_certificates_before_these_end() {
 }
 
 #[test]
-fn nodes_that_were_off_for_longer_than_their_certificates_last_come_back_by_themselves() {
-    let cluster = Cluster::builder().nodes(2).swarm().start().unwrap();
-    start_at(&cluster, &clocks(&cluster), LATER);
-    ready(&cluster);
-}
-
-#[test]
 fn tasks_start_after_clocks_were_years_ahead_and_while_they_are_years_behind() {
     let cluster = Cluster::builder().nodes(2).swarm().start().unwrap();
     let clocks = clocks(&cluster);

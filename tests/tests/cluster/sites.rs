@@ -115,7 +115,7 @@ fn assert_relay_is_shown(node: &Node) {
 }
 
 #[test]
-fn workers_in_two_homes_with_the_same_address_call_back() {
+fn workers_in_two_homes_with_the_same_address_call_back_and_keep_a_standby() {
     let sites = Sites::start(&[Public, Nat, RandomNat]).unwrap();
     let manager = sites.node(0);
     // Without a relay, the tunnel does not connect these two homes.
@@ -134,6 +134,9 @@ fn workers_in_two_homes_with_the_same_address_call_back() {
     sites.reconnect_router(1, 99).unwrap();
     sh_until(manager, "shoal node inspect -f '{{.Status.Addr}}' node2", "192.0.2.99");
     exec(&sites, 0, &tasks[1]);
+
+    sh(manager, "shoal node update --label-rm shoal.relay node1");
+    logs_and_standbys_work_and_direct_transport_is_reported(&sites);
 }
 
 /// The homes share no network, and their hosts' firewalls admit no TCP connection.
@@ -392,10 +395,7 @@ fn the_manuals_home_server_sees_the_visitors_of_its_vps_and_leaves_from_there() 
     follow(sites.nodes(), split(MANUAL, "Clean up").1, str::to_owned);
 }
 
-#[test]
-fn logs_and_standbys_work_between_two_homes_and_direct_transport_is_reported() {
-    let sites = swarm(&[Public, Nat, RandomNat]);
-    everywhere(&sites);
+fn logs_and_standbys_work_and_direct_transport_is_reported(sites: &Sites) {
     let manager = sites.node(0);
     let create = format!(
         "shoal service create --name db --constraint node.role==worker --mount src=rows,dst=/rows \

@@ -88,7 +88,7 @@ fn a_manager_that_lost_its_store_is_told_what_to_do_and_gets_all_of_it_again() {
 }
 
 #[test]
-fn a_node_with_a_damaged_membership_keeps_its_containers_and_resumes_when_it_is_mended() {
+fn a_single_manager_resumes_a_mended_membership_and_says_what_to_do_about_a_lost_store() {
     let cluster = Cluster::builder().nodes(1).swarm().start().unwrap();
     cluster.expect_error("the node cannot resume its membership of the swarm");
     let node = cluster.node(0);
@@ -112,13 +112,7 @@ fn a_node_with_a_damaged_membership_keeps_its_containers_and_resumes_when_it_is_
     }
     let still = cluster.wait_for_tasks("web", 1, patiently()).unwrap();
     assert_eq!(still, tasks, "the same task in the same process");
-    assert!(cluster.remove().0.is_empty());
-}
 
-#[test]
-fn a_single_manager_that_lost_its_store_says_what_to_do() {
-    let cluster = Cluster::builder().nodes(1).swarm().start().unwrap();
-    let node = cluster.node(0);
     node.stop_daemon().unwrap();
     std::fs::remove_dir_all(node.data_root().join("swarm/raft")).unwrap();
     node.start_daemon().unwrap();

@@ -28,7 +28,12 @@ fn status(node: &Node, options: &[&str]) -> anyhow::Result<Value> {
 }
 
 /// Waits until a node names this fault of this object, and returns the finding.
-fn named(node: &Node, options: &[&str], fault: &str, object: &str) -> anyhow::Result<Value> {
+pub(crate) fn named(
+    node: &Node,
+    options: &[&str],
+    fault: &str,
+    object: &str,
+) -> anyhow::Result<Value> {
     wait_for(&format!("{fault} of {object}"), patiently(), || {
         let status = status(node, options)?;
         let findings = status["Findings"].as_array().context("no findings")?;
@@ -38,7 +43,7 @@ fn named(node: &Node, options: &[&str], fault: &str, object: &str) -> anyhow::Re
 }
 
 /// Waits until nothing is wrong with the cluster any more. This machine's disk may really be full.
-fn healthy(cluster: &Cluster) {
+pub(crate) fn healthy(cluster: &Cluster) {
     let is_full = nearly_full_disk(cluster.directory(), Timestamp::default()).is_some();
     wait_for("a healthy cluster", patiently(), || {
         let status = status(cluster.node(0), &[])?;

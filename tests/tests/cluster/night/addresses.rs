@@ -5,7 +5,7 @@ use crate::{
     status::advised,
 };
 use anyhow::ensure;
-use shoal_tests::{Cluster, patiently, wait_for};
+use shoal_tests::{Cluster, Node, patiently, wait_for};
 use std::{
     net::{SocketAddr, TcpStream},
     thread::{scope, sleep},
@@ -122,35 +122,25 @@ fn an_address_that_another_host_has_is_left_to_it_and_a_command_moves_one_in_a_c
     advised(one, "address-down", "address 203.0.113.9").follow("shoal address rm *", &[]);
 
     let cloud = cluster.directory().join("cloud").display().to_string();
-    sh(
-        one,
-        &format!("printf '#!/bin/sh\\necho $1 $(uname -n) >$0.route' >{cloud}; chmod +x {cloud}"),
-    );
+    sh(one, &format!("printf '#!/bin/sh\\nuname -n >$0.$1' >{cloud}; chmod +x {cloud}"));
     cluster
         .nodes()
         .iter()
         .for_each(|node| node.restart_daemon_with(&["--address-command", &cloud]).unwrap());
+    an_address_that_the_host_configures_stays_and_can_return(one, cluster.node(1), &cloud);
+
     sh(
         one,
         "shoal node update --label-add edge=1 node2; shoal address create --cloud --node-label edge 203.0.113.9",
     );
-    assert_eq!(sh(one, &format!("cat {cloud}.route")), "203.0.113.9 node2");
+    assert_eq!(sh(one, &format!("cat {cloud}.203.0.113.9")), "node2");
     sh(one, "shoal node update --label-add edge=1 node1");
     cluster.kill_host(1).unwrap();
-    sh_until(one, &format!("cat {cloud}.route"), "203.0.113.9 node1");
+    sh_until(one, &format!("cat {cloud}.203.0.113.9"), "node1");
     assert!(cluster.holders("203.0.113.9".parse().unwrap()).unwrap().contains(&0));
 }
 
-#[test]
-fn a_cloud_address_that_the_host_configures_stays_and_can_return_to_its_former_holder() {
-    let cluster = own_swarm(2);
-    let one = cluster.node(0);
-    let two = cluster.node(1);
-    let cloud = cluster.directory().join("cloud").display().to_string();
-    sh(one, &format!("printf '#!/bin/sh\\nuname -n >$0.route' >{cloud}; chmod +x {cloud}"));
-    for node in cluster.nodes() {
-        node.restart_daemon_with(&["--address-command", &cloud]).unwrap();
-    }
+fn an_address_that_the_host_configures_stays_and_can_return(one: &Node, two: &Node, cloud: &str) {
     let listed = "shoal address ls --format '{{.Node}}/{{.Candidates}}'";
     let shown = "ip -o address show to 192.0.2.100";
     sh(two, "ip address add 192.0.2.100/32 dev eth0");
@@ -160,12 +150,13 @@ fn a_cloud_address_that_the_host_configures_stays_and_can_return_to_its_former_h
         sh_until(one, &format!("{create} --node-label name={holder}"), &format!("{holder} holds"));
         sh(one, create);
         sh_until(one, listed, &format!("{holder}/{candidate}"));
-        sh_until(one, &format!("cat {cloud}.route"), holder);
+        sh_until(one, &format!("cat {cloud}.192.0.2.100"), holder);
         assert!(sh(two, shown).contains("valid_lft forever"));
     }
     // The host notices the first move only after the address has returned.
     sh(two, "ip address del 192.0.2.100/32 dev eth0");
     sh_until(two, shown, "deprecated");
+    sh(one, "shoal address rm 192.0.2.100");
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use super::{healthy, named};
 use crate::{
     fixture::sh,
-    managers::{self, MANAGERS, WORKER, whole},
+    managers::{self, WORKER, whole},
 };
-use shoal_tests::{Clock, Node, WEB_IMAGE, patiently};
+use shoal_tests::{Clock, WEB_IMAGE, patiently};
 
 #[test]
 fn paused_and_stopped_nodes_and_wrong_clocks_are_named() {
@@ -60,26 +60,5 @@ fn a_certificate_that_is_not_renewed_is_named_before_it_ends() {
     whole(&cluster);
     let ending = ending.unwrap();
     assert!(ending["What"].as_str().unwrap().contains("was not renewed"), "{ending}");
-    healthy(&cluster);
-}
-
-#[test]
-fn a_lost_quorum_is_named_by_the_manager_that_is_left_and_by_the_worker() {
-    let cluster = managers::cluster();
-    let others: Vec<&Node> = cluster.nodes()[1..MANAGERS].iter().collect();
-    others.iter().for_each(|node| node.stop_daemon().unwrap());
-    let lost = named(cluster.node(0), &[], "quorum-lost", "cluster");
-    let worker = cluster.node(WORKER);
-    let object = format!("node {}", worker.name());
-    let alone = named(worker, &[], "managers-unreachable", &object);
-    others.iter().for_each(|node| node.start_daemon().unwrap());
-    whole(&cluster);
-    let lost = lost.unwrap();
-    let what = lost["What"].as_str().unwrap();
-    assert!(what.starts_with("1 of the 3 managers respond"), "{lost}");
-    assert!(others.iter().all(|node| what.contains(node.name())), "{lost}");
-    let alone = alone.unwrap();
-    assert!(alone["SinceNano"].is_number(), "{alone}");
-    assert!(alone["What"].as_str().unwrap().contains("this node holds"), "{alone}");
     healthy(&cluster);
 }
