@@ -93,9 +93,6 @@ impl Obstacle {
                 "probes get no response: allow packets of {size} bytes on {uplink} to port \
                  {port}/udp in both directions"
             ),
-            Obstacle::Offloads(OffloadFault::OldPeer) => {
-                "the other node's version cannot verify TCP segments: upgrade it".to_owned()
-            }
             Obstacle::Offloads(OffloadFault::NoResponse) => {
                 "the other node does not confirm test packets: check that its daemon is running"
                     .to_owned()

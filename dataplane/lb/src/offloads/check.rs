@@ -29,8 +29,6 @@ pub enum OffloadState {
 /// Why a round failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OffloadFault {
-    /// The peer's version cannot verify segments.
-    OldPeer,
     /// The peer's daemon did not even confirm the marker.
     NoResponse,
     /// The single segment was lost or damaged.
@@ -67,10 +65,8 @@ impl OffloadCheck {
 
     /// Returns the round whose segments and marker to send now. A round may take `distance` more ticks.
     pub fn handle_tick(&mut self, path: PlainReading, distance: u32) -> Option<Round> {
+        // The version is 0 until the peer has answered a probe.
         if path.version < VERSION.into() {
-            if path.version != 0 {
-                self.end_round(OffloadState::Failed(OffloadFault::OldPeer));
-            }
             return None;
         }
         self.ticks += 1;
@@ -155,9 +151,9 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_gets_no_segments_until_it_is_upgraded() {
+    fn a_peer_gets_no_segments_until_it_has_answered() {
         let mut check = OffloadCheck::default();
-        for (version, sent, state) in [(0, 0, Untested), (1, 0, Failed(OldPeer)), (2, 1, Passed)] {
+        for (version, sent, state) in [(0, 0, Untested), (2, 1, Passed)] {
             assert_eq!(run(&mut check, version, 0, ALL_PARTS), sent);
             assert_eq!(check.state(), state);
         }

@@ -62,15 +62,13 @@ fn a_path_that_begins_to_drop_long_packets_closes_and_stays_closed() {
 
 #[test]
 fn answered_probes_alone_neither_open_a_path_nor_keep_it_open() {
-    for (version, fault) in [(1, OffloadFault::OldPeer), (2, OffloadFault::NoResponse)] {
-        let mut monitor = PathMonitor::default();
-        let commands = Vec::from_iter((0..50).flat_map(|answers| {
-            let path = PlainReading { is_open: true, answers, version, ..Default::default() };
-            monitor.handle_tick(path, Duration::ZERO)
-        }));
-        assert!(commands.contains(&Close) && !commands.contains(&Open));
-        assert_eq!(monitor.obstacle(), Some(Obstacle::Offloads(fault)));
-    }
+    let mut monitor = PathMonitor::default();
+    let commands = Vec::from_iter((0..50).flat_map(|answers| {
+        let path = PlainReading { is_open: true, answers, version: 2, ..Default::default() };
+        monitor.handle_tick(path, Duration::ZERO)
+    }));
+    assert!(commands.contains(&Close) && !commands.contains(&Open));
+    assert_eq!(monitor.obstacle(), Some(Obstacle::Offloads(OffloadFault::NoResponse)));
 }
 
 #[test]
