@@ -88,12 +88,6 @@ pub(crate) fn provide(dir: &Path, size: u32, in_use: bool) -> Result<(), LbError
     if !dir.join(FLOWS).exists() {
         RawMap::create(FLOWS, definition(size))?.pin(&dir.join(FLOWS))?;
     }
-    // A daemon of version 0.4 leaves this pin if it ends during a move.
-    let old = dir.join("FLOWS-old");
-    if old.exists() {
-        copy(&old, &dir.join(FLOWS))?;
-        bpffs::unpin(&old)?;
-    }
     if !in_use && Step::Settled.prepare_next(dir, size)? == Step::Fill {
         Step::Switch.begin(dir)?;
     }

@@ -61,26 +61,6 @@ fn connections_move_to_a_table_of_another_size() {
             assert_eq!(used.tables["FLOWS"], (1_000, u64::from(size)));
             assert_eq!(used.connections["established"], 1_000);
         }
-        let dir = bench.config.bpf_root.join(format!("v{LAYOUT_VERSION}"));
-        assert!(!dir.join("FLOWS-old").exists());
-    });
-}
-
-#[test]
-fn an_interrupted_move_is_finished() {
-    bench("cut-short", |bench| {
-        drop(open(bench, 4_096));
-        table(bench, "FLOWS").insert(&key(1), &flow(THEN), 0).unwrap();
-        let dir = bench.config.bpf_root.join(format!("v{LAYOUT_VERSION}"));
-        // The daemon ended before the new table existed, then after.
-        fs::rename(dir.join("FLOWS"), dir.join("FLOWS-old")).unwrap();
-        drop(open(bench, 4_096));
-        assert!(table(bench, "FLOWS").get(&key(1), 0).is_ok());
-        fs::rename(dir.join("FLOWS"), dir.join("FLOWS-old")).unwrap();
-        fs::rename(dir.join("HALF_OPEN"), dir.join("FLOWS")).unwrap();
-        drop(open(bench, 2_048));
-        assert!(table(bench, "FLOWS").get(&key(1), 0).is_ok());
-        assert!(!dir.join("FLOWS-old").exists());
     });
 }
 
