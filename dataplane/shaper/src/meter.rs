@@ -48,7 +48,7 @@ pub struct Reply {
     pub number: u16,
     /// The peer's clock, from any origin. Other implementations of WireGuard send none.
     pub clock: Option<Duration>,
-    /// Bytes that the peer has received from this node. Earlier versions send none.
+    /// Bytes that the peer has received from this node. Only Shoal's engine counts them.
     pub received: Option<u64>,
 }
 

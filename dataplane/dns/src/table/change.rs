@@ -21,9 +21,7 @@ struct NetworkChange {
     name: String,
     subnets: Vec<IpNetwork>,
     names: MapChange<String, Entry>,
-    /// `None` from a daemon before 0.5.
-    #[serde(default)]
-    scoped: Option<MapChange<String, Entry>>,
+    scoped: MapChange<String, Entry>,
     reverse: MapChange<IpAddr, String>,
 }
 
@@ -39,7 +37,7 @@ impl NameChange {
             return;
         }
         for network in self.networks.values() {
-            for records in std::iter::once(&network.names).chain(&network.scoped) {
+            for records in [&network.names, &network.scoped] {
                 for (record, entry) in &records.set {
                     let count = entry.addresses.len();
                     tracing::debug!(
@@ -73,7 +71,7 @@ impl NameTable {
                 name: name.clone(),
                 subnets: subnets.clone(),
                 names: MapChange::between(&old.names, names),
-                scoped: Some(MapChange::between(&old.scoped, scoped)),
+                scoped: MapChange::between(&old.scoped, scoped),
                 reverse: MapChange::between(&old.reverse, reverse),
             };
             (id.clone(), change)
@@ -91,9 +89,7 @@ impl NameTable {
             let network = self.networks.entry(id).or_default();
             (network.name, network.subnets) = (name, subnets);
             names.apply(&mut network.names);
-            if let Some(scoped) = scoped {
-                scoped.apply(&mut network.scoped);
-            }
+            scoped.apply(&mut network.scoped);
             reverse.apply(&mut network.reverse);
         }
     }

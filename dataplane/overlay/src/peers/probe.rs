@@ -69,8 +69,7 @@ pub(crate) fn parse(packet: &[u8], addresses: OverlayAddresses) -> Option<Probe>
     if kind == REQUEST {
         return Some(Probe::Request(number));
     }
-    // A kernel sends back the request's zeros. Replies of older engines end before the address, or
-    // before the count.
+    // A kernel sends back the request's zeros, which may end before the address or the count.
     let seen = rest.first_chunk::<16>().map(|from| Ipv6Addr::from(*from).to_canonical());
     let seen_address = seen.filter(|from| !from.is_unspecified());
     let clock = (clock > 0).then(|| Duration::from_micros(clock));
@@ -105,8 +104,8 @@ mod tests {
             assert_eq!(parse(&packet, OWN), Some(Probe::Reply(7, data)));
             let uncounted = ReplyData { received: None, ..data };
             assert_eq!(parse(&packet[..MIN_LENGTH + 16], OWN), Some(Probe::Reply(7, uncounted)));
-            let older = ReplyData { seen_address: None, ..uncounted };
-            assert_eq!(parse(&packet[..MIN_LENGTH], OWN), Some(Probe::Reply(7, older)));
+            let shortest = ReplyData { seen_address: None, ..uncounted };
+            assert_eq!(parse(&packet[..MIN_LENGTH], OWN), Some(Probe::Reply(7, shortest)));
         }
     }
 
