@@ -13,8 +13,6 @@ use std::io;
 pub struct MergeSummary {
     /// The number of entries that it creates or changes.
     pub written: usize,
-    /// The number of files that it removes unasked, which only a node with Shoal 0.5 does.
-    pub removed: usize,
     /// Paths that were changed both in the project and by a task.
     pub conflicts: Vec<String>,
     /// Files that were sent before, and that the project now lacks.
@@ -100,11 +98,8 @@ impl Merge {
     }
 
     pub(crate) fn summary(&self) -> MergeSummary {
-        let removals = self.steps.iter().filter(|step| step.action == Action::Remove);
-        let files = removals.clone().flat_map(|step| &step.found).filter(|it| !it.is_directory());
         MergeSummary {
-            written: self.steps.len() - removals.count(),
-            removed: files.count(),
+            written: self.steps.iter().filter(|step| step.action != Action::Remove).count(),
             conflicts: self.conflicts.clone(),
             ..MergeSummary::default()
         }

@@ -19,7 +19,7 @@ impl Planner<'_> {
             for node in seed.nodes.clone() {
                 match self.compare(&seed.source, Counterpart::Volume(volume.clone(), node.clone()))
                 {
-                    Ok(summary) => self.check_seed(&volume, &mut seed, &node, summary),
+                    Ok(summary) => self.check_seed(&volume, &mut seed, summary),
                     // A node that is down must not block the deployment of other services.
                     Err(NotCompared::Unreachable(_)) if !seed.has_changed => {}
                     Err(cause) => {
@@ -32,7 +32,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn check_seed(&mut self, volume: &str, seed: &mut Seed, node: &NodeId, summary: MergeSummary) {
+    fn check_seed(&mut self, volume: &str, seed: &mut Seed, summary: MergeSummary) {
         let allowed = &self.facts.allowed;
         let shown = &seed.shown;
         let mut conflicts = summary.conflicts;
@@ -61,23 +61,7 @@ impl Planner<'_> {
             let keep = keep_files("To keep them in the volume from now on", shown);
             self.object(danger, shown, &undecided, vec![keep, delete_files(shown)]);
         }
-        if summary.removed > 0 && !allowed.deletes(&seed.source) {
-            let danger = format!(
-                "{shown} lacks {} that would be deleted from {volume}",
-                counted(summary.removed)
-            );
-            let step = format!(
-                "# upgrade {}, or add the files to this checkout",
-                self.facts.survey.hostnames([node])
-            );
-            self.object(
-                danger,
-                shown,
-                &[],
-                vec![Remedy::step("To keep them", step), delete_files(shown)],
-            );
-        }
-        let removed = summary.removed + seed.settlement.delete.len();
+        let removed = seed.settlement.delete.len();
         if summary.written + removed > 0 {
             let text = format!(
                 "{shown}: {} to update and {removed} to remove in {volume}",

@@ -95,7 +95,7 @@ impl LocalFiles {
                 }
                 let is_undeleted =
                     left.lacking.iter().any(|file| seed.settlement.delete.contains(file));
-                if is_undeleted || left.written + left.removed > 0 {
+                if is_undeleted || left.written > 0 {
                     output.warn(format!(
                         "the edits in {shown} reach {volume} when its next task starts, for example \
                          after `shoal service update --force`"
