@@ -21,6 +21,8 @@ services:
       restart_policy: {delay: 1s}
       labels:
         shoal.http.ports: "81"
+        shoal.lb.prefer: near
+        shoal.metrics: "81"
         traefik.enable: "true"
         traefik.http.routers.web.rule: Host(`shop.example`)
         traefik.http.routers.web.entrypoints: web
@@ -48,6 +50,7 @@ services:
       mode: global
       restart_policy: {delay: 1s}
       labels:
+        shoal.update.verify: "true"
         traefik.enable: "true"
         traefik.swarm.network: shop_default
         traefik.http.routers.vault.rule: Host(`shop.example`) && PathPrefix(`/vault`)

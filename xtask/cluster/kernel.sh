@@ -16,14 +16,7 @@ kernel_memory() {
         awk '\$1 ~ /^(${NETWORK_OBJECTS// /|})\$/ { print \$1, \$2, $OBJECT_TOLERANCE }' /proc/slabinfo" | sort
 }
 
-# has_no_allocation_above MACHINE MIB
-has_no_allocation_above() {
-    on "$1" "awk '\$2 > $2 * 1048576 { print; found = 1 } END { exit found }' /proc/vmallocinfo"
-}
-
 record_memory() {
-    # Until the upgrade has freed the earlier release's connection table, its 42 MiB would hide a leak.
-    wait_for has_no_allocation_above "$1" 32
     kernel_memory "$1" >"$work/$1.memory"
     expect "figures of $1's memory" 4 "$(wc -l <"$work/$1.memory")"
 }

@@ -112,9 +112,7 @@ pub(crate) fn maps(node: &Node) -> anyhow::Result<Vec<(String, u64)>> {
 pub(crate) fn endpoint_capacity(node: &Node) -> Option<u64> {
     let layouts = entries(&node.bpf_root());
     let map = layouts.iter().find_map(|dir| MapInfo::from_pin(dir.join("ENDPOINTS")).ok())?;
-    // An earlier release has no such pin, and maps of the full size.
-    let is_sized = layouts.iter().all(|dir| dir.join("ANY_MASKED").exists());
-    is_sized.then(|| map.max_entries().into())
+    Some(map.max_entries().into())
 }
 
 /// Counts the files below a directory. A volume's content and a container's root count as one.

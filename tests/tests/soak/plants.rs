@@ -6,7 +6,7 @@ use crate::{
     disk,
     history::{Answer, Event, Harm},
     settle::settle,
-    workload::{DEPLOY_SHOP, add_new_labels},
+    workload::DEPLOY_SHOP,
     world::World,
 };
 use anyhow::{Context as _, ensure};
@@ -73,7 +73,6 @@ fn change(world: &World, how: &str) -> anyhow::Result<()> {
     world.insist(&format!("service update -d {how}"))?;
     sleep(6);
     world.insist(DEPLOY_SHOP)?;
-    add_new_labels(world)?;
     settle(world)
 }
 

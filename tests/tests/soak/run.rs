@@ -40,7 +40,6 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         settle(&world)?;
         upgrade_all(&world)?;
         workload::float(&world)?;
-        workload::add_new_labels(&world)?;
         workload::fetch(&world)?;
         crate::ledger::deploy(&world)?;
         workload::follow_primary(&world)?;

@@ -49,9 +49,6 @@ fn is_settled(world: &World) -> anyhow::Result<()> {
 }
 
 fn scrapes(world: &World) -> anyhow::Result<()> {
-    if !world.wanted.lock().has_metrics {
-        return Ok(());
-    }
     let socket = world.node(world.manager()).api_socket();
     let pages = scrape_all(&socket)?;
     let count = |metric: &str| pages.values().filter(|page| page.contains(metric)).count();

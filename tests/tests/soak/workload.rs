@@ -28,7 +28,6 @@ pub(crate) struct Wanted {
     pub(crate) has_extra: bool,
     pub(crate) has_address: bool,
     pub(crate) has_fetcher: bool,
-    pub(crate) has_metrics: bool,
     pub(crate) has_primary: bool,
     /// The rows of the database on a bind mount, once it is deployed.
     pub(crate) ledger_rows: Option<u32>,
@@ -44,7 +43,6 @@ impl Wanted {
             has_extra: false,
             has_address: false,
             has_fetcher: false,
-            has_metrics: false,
             has_primary: false,
             ledger_rows: None,
         }
@@ -106,24 +104,14 @@ pub(crate) fn deploy(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds the labels that the stack file lacks, because earlier versions reject them.
-pub(crate) fn add_new_labels(world: &World) -> anyhow::Result<()> {
-    world.insist(
-        "service update -d --label-add shoal.lb.prefer=near --label-add shoal.metrics=81 shop_web",
-    )?;
-    world.wanted.lock().has_metrics = true;
-    world.insist("service update -d --label-add shoal.update.verify=true shop_caller")?;
-    Ok(())
-}
-
-/// Adds the floating address, once all nodes have this version.
+/// Adds the floating address.
 pub(crate) fn float(world: &World) -> anyhow::Result<()> {
     world.insist(&format!("address create {FLOATING}"))?;
     world.wanted.lock().has_address = true;
     Ok(())
 }
 
-/// Adds the service with a list of destinations, once all nodes have this version. It has a resolver of
+/// Adds the service with a list of destinations. It has a resolver of
 /// its own, since a host forgets its resolvers when it boots.
 pub(crate) fn fetch(world: &World) -> anyhow::Result<()> {
     let (files, resolver) = (fs::canonicalize("soak")?, Outside::resolver());
@@ -142,7 +130,7 @@ pub(crate) fn fetch(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds a group with a readiness check and waiting connections, once all nodes have this version.
+/// Adds a group with a readiness check and waiting connections.
 /// No caller may reach its replica, and a round settles only when all nodes know its primary.
 pub(crate) fn follow_primary(world: &World) -> anyhow::Result<()> {
     for role in ["primary", "replica"] {

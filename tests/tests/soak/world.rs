@@ -21,7 +21,7 @@ use std::{
 };
 
 pub(crate) const NODES: usize = 5;
-/// This worker is behind NAT, except in runs with an earlier version, which may not call back.
+/// This worker is behind NAT.
 pub(crate) const HOME_NODE: usize = NODES - 1;
 /// How long the operator waits for a step, or for the healed cluster.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(150);
@@ -58,7 +58,6 @@ pub(crate) fn index(host: &str) -> anyhow::Result<usize> {
 impl World {
     /// Starts the daemons, which are in no swarm yet.
     pub(crate) fn start(earlier: Option<PathBuf>) -> anyhow::Result<Self> {
-        let access = if earlier.is_some() { Access::Public } else { Access::OpenToClients };
         let program = earlier.map_or_else(shoal, Ok)?;
         let mut cluster = Cluster::builder()
             .nodes(NODES)
@@ -66,7 +65,7 @@ impl World {
             .without_daemons()
             .without_checks()
             .start()?;
-        cluster.set_access(HOME_NODE, access)?;
+        cluster.set_access(HOME_NODE, Access::OpenToClients)?;
         for node in cluster.nodes() {
             disk::create(node)?;
             node.start_daemon_of(&program)?;

@@ -18,7 +18,7 @@ pub(super) fn run(world: &World, dice: &mut Dice) -> anyhow::Result<()> {
 }
 
 /// An operator who watches an update must not disturb traffic. The command itself may fail, since a
-/// process may be down or of an earlier version.
+/// process may be down.
 fn change_log_level(world: &World, node: usize, argument: &str) {
     let result = world.shoal_at(node, &format!("log-level {argument}"));
     world
