@@ -293,7 +293,7 @@ impl Cluster {
         let node = &self.nodes[index];
         node.script("ip link set eth0 gso_max_segs 1")?;
         let delay = line.round_trip / 2;
-        let link = Link { delay, jitter: line.jitter, loss: line.loss, line: Some(line) };
+        let link = Link { delay, jitter: 0.0, loss: line.loss, line: Some(line) };
         self.wire.delay(node, link)
     }
 

@@ -11,8 +11,6 @@ pub struct Line {
     pub down: f64,
     /// The round trip while the line is idle.
     pub round_trip: Duration,
-    /// Part of the delay by which a frame may be faster or slower. Frames keep their order.
-    pub jitter: f64,
     /// The longest wait in the modem's buffer. Frames that would wait longer are dropped.
     pub buffer: Duration,
     /// Probability that a frame is lost, in each direction.

@@ -31,16 +31,10 @@ pub(crate) fn bench(
         |wanted: &str| name == "kernel" && part.as_deref().is_none_or(|part| part == wanted);
     let is_start = name == "control" && part.as_deref() == Some("start");
     ensure!(
-        earlier.is_none()
-            || is_start
-            || runs_kernel("nodes")
-            || name == "overlay" && part.as_deref() == Some("disturbed")
-            || ["databases", "egress"].contains(&name),
-        "only `control start`, `kernel nodes`, `overlay disturbed`, `databases` and `egress` \
-         take --earlier"
+        earlier.is_none() || is_start || runs_kernel("nodes"),
+        "only `control start` and `kernel nodes` take --earlier"
     );
-    let runs_daemons =
-        name == "overlay" && matches!(part.as_deref(), Some("nat" | "lines" | "disturbed"));
+    let runs_daemons = name == "overlay" && matches!(part.as_deref(), Some("nat" | "lines"));
     let is_trouble = name == "lb" && part.as_deref() == Some("trouble");
     ensure!(
         prebuilt.is_none()
@@ -49,7 +43,7 @@ pub(crate) fn bench(
             || runs_daemons
             || ["footprint", "databases", "dns", "egress", "nodes", "runtime"].contains(&name),
         "only `footprint`, `databases`, `dns`, `egress`, `nodes`, `runtime`, \
-         `control start`, `lb trouble`, `overlay nat`, `overlay lines` and `overlay disturbed` take --program"
+         `control start`, `lb trouble`, `overlay nat` and `overlay lines` take --program"
     );
     let earlier = earlier.map(Earlier::find).transpose()?;
     // This benchmark needs neither the eBPF object, nor the daemon, nor root.

@@ -201,12 +201,12 @@ enum Task {
         /// Of `kernel apps` or `kernel nodes`: only some of `vxlan`, `engine`, `default`, `trusted` and `earlier`
         #[arg(long, value_name = "SIDE,…")]
         sides: Option<String>,
-        /// Of `control start`, `kernel nodes`, `overlay disturbed`, `databases` or `egress`: compare
+        /// Of `control start` or `kernel nodes`: compare
         /// with the last release, or with this commit or program
         #[arg(long, value_name = "REV|FILE", num_args = 0..=1, default_missing_value = earlier::LAST_RELEASE)]
         earlier: Option<String>,
         /// Of `footprint`, `databases`, `dns`, `egress`, `nodes`, `runtime`, `control start`, `lb trouble`,
-        /// `overlay nat`, `lines` or `disturbed`: measure this program instead of building one
+        /// `overlay nat` or `lines`: measure this program instead of building one
         #[arg(long, value_name = "FILE", value_parser = workspace::existing_file)]
         program: Option<PathBuf>,
     },

@@ -1,6 +1,5 @@
 //! Readiness checks and waiting connections.
 
-mod connect;
 mod haproxy;
 mod queries;
 mod switchover;
@@ -20,8 +19,6 @@ pub(crate) enum Part {
     Switchover,
     /// The first answer of a sleeping TCP service
     Wake,
-    /// connect() to a service without these labels, compared with SHOAL_EARLIER
-    Connect,
 }
 
 pub(crate) fn run(part: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
@@ -37,12 +34,6 @@ pub(crate) fn run(part: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
         let sleeps =
             json!({"shoal.lb.wait": "30s", "shoal.scale.min": "0", "shoal.scale.down-after": "5s"});
         rows.extend(wake::measure(sleeps, WAKE_AIM_MS, quick)?);
-    }
-    if runs(Part::Connect) {
-        match crate::earlier_program() {
-            Some(earlier) => rows.push(connect::row(&earlier, quick)?),
-            None => eprintln!("connect() is measured only with --earlier."),
-        }
     }
     Ok(rows)
 }

@@ -72,8 +72,6 @@ pub(crate) enum Part {
     Nat,
     /// Transfers and requests over emulated internet lines. Runs only when named, like `nat`
     Lines,
-    /// A download on a disturbed line, compared with the program in SHOAL_EARLIER. Runs only when named
-    Disturbed,
 }
 
 /// Runs all parts, or one.
@@ -99,9 +97,6 @@ pub(crate) fn run(only: Option<Part>, quick: bool) -> anyhow::Result<Vec<Row>> {
     }
     if only == Some(Part::Lines) {
         rows.extend(lines::rows(runs, quick)?);
-    }
-    if only == Some(Part::Disturbed) {
-        rows.extend(lines::disturbed::rows(runs, quick)?);
     }
     Ok(rows)
 }

@@ -3,15 +3,13 @@
 use crate::report::{Aim, Row, middle};
 use anyhow::Context as _;
 use shoal_images::testimage::busybox_archive;
-use shoal_tests::{Cluster, Outcome, RunningTask, busybox};
+use shoal_tests::{Outcome, busybox};
 use std::{
     env, fs,
-    net::Ipv4Addr,
     path::{Path, PathBuf},
     process::Command,
 };
 
-pub(crate) const IMAGE: &str = "shoal-bench:1";
 /// Ports of the servers: iperf3, accepting and closing, and answering [`TRANSFER_BYTES`] bytes.
 pub(crate) const IPERF_PORT: u16 = 5201;
 pub(crate) const ACCEPT_PORT: u16 = 5202;
@@ -31,24 +29,6 @@ pub(crate) fn compare(
     let run = |run| measure(run % 2 == 0).with_context(|| format!("{what}, run {run}"));
     let [ours, peer] = middle((0..runs).map(run).collect::<anyhow::Result<_>>()?)?;
     Ok(Row { what, unit, ours, aim: Aim::Ratio { peer, least } })
-}
-
-/// Returns the connections that a task makes in one second to the server of [`image`].
-pub(crate) fn connections(
-    cluster: &Cluster,
-    from: &RunningTask,
-    to: Ipv4Addr,
-) -> anyhow::Result<f64> {
-    let script = format!("shoal-bench connect 1 {to}:{ACCEPT_PORT}");
-    Ok(cluster.exec(from, &script)?.ok()?.trim().parse()?)
-}
-
-/// Builds an image whose server accepts and closes connections.
-pub(crate) fn image() -> anyhow::Result<Vec<u8>> {
-    let command = format!(
-        "export PATH=$PATH:/usr/bin; trap 'exit 0' TERM; shoal-bench accept {ACCEPT_PORT} & wait"
-    );
-    image_with(IMAGE, &[], &command)
 }
 
 /// Builds an image with busybox, this program and others, and the libraries they need.

@@ -16,7 +16,6 @@ const LINE: Line = Line {
     up: 8.0,
     down: 50.0,
     round_trip: Duration::from_millis(40),
-    jitter: 0.0,
     buffer: Duration::from_secs(1),
     loss: 0.0,
     swing: None,

@@ -1,8 +1,7 @@
-//! Traffic through an exit: its speed, its cost for other services, and the time that a failover takes.
+//! Traffic through an exit: its speed, and the time that a failover takes.
 
 use super::{Servers, both_namespaces, connections, throughput};
 use crate::{
-    earlier_program,
     report::{Aim, Row, median},
     servers::{ACCEPT_PORT, compare},
 };
@@ -14,15 +13,12 @@ use std::{
     env,
     io::Read as _,
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream},
-    path::Path,
     thread,
     time::{Duration, Instant},
 };
 
 /// The exit also translates each packet, and forwards it to a further host.
 const THROUGH_EXIT_AIM: f64 = 0.8;
-/// Runs of the same program differ by this much.
-const WITHOUT_LABEL_AIM: f64 = 0.97;
 /// Seconds by which a task's first connection may follow the floating IP's move.
 const FAILOVER_AIM: f64 = 1.0;
 const FLOATING: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 100);
@@ -32,15 +28,11 @@ const ON_MANAGER: &str = "--constraint=node.role==manager";
 pub(super) fn run(quick: bool) -> anyhow::Result<Vec<Row>> {
     let runs = if quick { 1 } else { 11 };
     let mut rows = through_exit(runs)?;
-    match earlier_program() {
-        Some(earlier) => rows.extend(without_label(&earlier, runs)?),
-        None => eprintln!("the rows for services without an exit need --earlier"),
-    }
     rows.push(failover(runs.min(5))?);
     Ok(rows)
 }
 
-/// A swarm with the servers outside. `program` replaces the present one.
+/// A swarm with the servers outside.
 struct Setting {
     cluster: Cluster,
     servers: Servers,
@@ -48,11 +40,8 @@ struct Setting {
 }
 
 impl Setting {
-    fn start(nodes: usize, program: Option<&Path>) -> anyhow::Result<Setting> {
-        let cluster = Cluster::builder().nodes(nodes).clients(1).without_daemons().start()?;
-        for node in cluster.nodes() {
-            program.map_or_else(|| node.start_daemon(), |program| node.start_daemon_of(program))?;
-        }
+    fn start(nodes: usize) -> anyhow::Result<Setting> {
+        let cluster = Cluster::builder().nodes(nodes).clients(1).start()?;
         cluster.form_swarm(nodes)?;
         cluster.load_image(&web_image()?)?;
         let outside = Outside::start(&cluster)?;
@@ -103,7 +92,7 @@ fn rates(
 }
 
 fn through_exit(runs: usize) -> anyhow::Result<Vec<Row>> {
-    let setting = Setting::start(2, None)?;
+    let setting = Setting::start(2)?;
     let cluster = &setting.cluster;
     cluster.node(0).docker(&["network", "create", "-d", "overlay", "app"])?.ok()?;
     let caller =
@@ -115,17 +104,6 @@ fn through_exit(runs: usize) -> anyhow::Result<Vec<Row>> {
     let rows = rates(what, [&caller, &caller], servers, THROUGH_EXIT_AIM, runs)?;
     in_container.stop()?;
     setting.remove().map(|()| rows)
-}
-
-fn without_label(earlier: &Path, runs: usize) -> anyhow::Result<Vec<Row>> {
-    let ours = Setting::start(1, None)?;
-    let peer = Setting::start(1, Some(earlier))?;
-    // The maps of exits are in use, as on a node that also runs such a service.
-    ours.task("other", &["--label=shoal.egress.via=node1"])?;
-    let tasks = [&ours.task("free", &[])?, &peer.task("free", &[])?];
-    let what = "to the outside without an exit; peer: the earlier program";
-    let rows = rates(what, tasks, [Outside::site(1); 2], WITHOUT_LABEL_AIM, runs)?;
-    ours.remove().and(peer.remove()).map(|()| rows)
 }
 
 /// Tries every 10 ms until a server accepts a connection from the network of the process `pid`. Returns
@@ -146,7 +124,7 @@ fn seconds_until_reached(pid: u32, server: SocketAddr, began: Instant) -> anyhow
 
 /// The manager runs the task, and two workers take turns at holding the address.
 fn failover(runs: usize) -> anyhow::Result<Row> {
-    let mut setting = Setting::start(3, None)?;
+    let mut setting = Setting::start(3)?;
     let labels = "for n in 2 3; do shoal node update --label-add edge node$n; done";
     let prepare = format!("{labels}; shoal address create --node-label edge {FLOATING}");
     setting.cluster.node(0).shell(&prepare)?.ok()?;

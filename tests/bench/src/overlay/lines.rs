@@ -2,9 +2,7 @@
 //! through the manager's published ports.
 
 mod cubic;
-pub(super) mod disturbed;
 mod home;
-mod other_traffic;
 mod stream;
 mod two_homes;
 mod visitors;
@@ -12,7 +10,7 @@ mod visitors;
 use crate::report::{Aim, Measured, Row, median};
 use anyhow::Context as _;
 use home::{Home, Transfer};
-use shoal_tests::{Line, Node};
+use shoal_tests::{Cluster, Line};
 use std::{collections::BTreeMap, time::Duration};
 pub(crate) use stream::{receive_stream, send_streams};
 use visitors::Latency;
@@ -30,7 +28,6 @@ const MODEM: Line = Line {
     up: 20.0,
     down: 100.0,
     round_trip: Duration::from_millis(30),
-    jitter: 0.0,
     buffer: Duration::from_millis(300),
     loss: 0.0,
     swing: None,
@@ -39,7 +36,6 @@ const LOSSY: Line = Line {
     up: 50.0,
     down: 50.0,
     round_trip: Duration::from_millis(60),
-    jitter: 0.0,
     buffer: Duration::from_millis(100),
     loss: 0.005,
     swing: None,
@@ -48,7 +44,6 @@ const FIBRE: Line = Line {
     up: 1_000.0,
     down: 1_000.0,
     round_trip: Duration::from_millis(10),
-    jitter: 0.0,
     buffer: Duration::from_millis(20),
     loss: 0.0,
     swing: None,
@@ -57,7 +52,6 @@ const MOBILE: Line = Line {
     up: 30.0,
     down: 80.0,
     round_trip: Duration::from_millis(45),
-    jitter: 0.0,
     buffer: Duration::from_millis(500),
     loss: 0.0,
     swing: Some(Duration::from_secs(2)),
@@ -66,7 +60,6 @@ const OVERSEAS: Line = Line {
     up: 100.0,
     down: 100.0,
     round_trip: Duration::from_millis(150),
-    jitter: 0.0,
     buffer: Duration::from_millis(50),
     loss: 0.001,
     swing: None,
@@ -95,8 +88,8 @@ struct Plan<'a> {
 pub(super) fn rows(runs: usize, quick: bool) -> anyhow::Result<Vec<Row>> {
     let between_homes = two_homes::row(MODEM, runs, quick)?;
     let _allowed = cubic::Allowed::new()?;
-    let cluster = Home::hosts()?;
-    let home = Home::start(&cluster, Node::start_daemon)?;
+    let cluster = Cluster::builder().nodes(2).clients(1).without_daemons().start()?;
+    let home = Home::start(&cluster)?;
     let plan = Plan { home: &home, runs, length: Duration::from_secs(if quick { 5 } else { 8 }) };
     let mut rows = Vec::new();
 

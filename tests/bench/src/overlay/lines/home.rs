@@ -2,7 +2,6 @@
 
 use super::{
     cubic,
-    other_traffic::Ends,
     visitors::{self, Latency, Visited},
 };
 use crate::{
@@ -70,19 +69,12 @@ pub(super) struct Home<'a> {
 }
 
 impl<'a> Home<'a> {
-    /// The hosts that [`Home::start`] needs.
-    pub(super) fn hosts() -> anyhow::Result<Cluster> {
-        Cluster::builder().nodes(2).clients(1).without_daemons().start()
-    }
-
-    pub(super) fn start(
-        cluster: &'a Cluster,
-        start_daemon: impl Fn(&Node) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Home<'a>> {
+    /// `cluster` has two nodes without daemons, and a client.
+    pub(super) fn start(cluster: &'a Cluster) -> anyhow::Result<Home<'a>> {
         cubic::make_default(cluster.client(0))?;
         for node in cluster.nodes() {
             cubic::make_default(node)?;
-            start_daemon(node)?;
+            node.start_daemon()?;
         }
         cluster.form_swarm(2)?;
         cluster.load_image(&web_image()?)?;
@@ -142,7 +134,7 @@ impl<'a> Home<'a> {
         line: Line,
         length: Duration,
     ) -> anyhow::Result<Visited<f64>> {
-        let files = self.files();
+        let files = SocketAddr::new(self.manager().addr(), FILES_PORT);
         let visited = match transfer {
             Transfer::PlainTcp => {
                 let server = SocketAddr::new(self.worker().addr(), PLAIN_PORT);
@@ -160,31 +152,6 @@ impl<'a> Home<'a> {
         };
         thread::sleep(PAUSE);
         visited
-    }
-
-    /// Returns the Mbit/s of a download without visitors, whose requests a flood may make fail.
-    pub(super) fn download_alone(&self, length: Duration) -> anyhow::Result<f64> {
-        self.download(self.files(), 1, length)
-    }
-
-    /// From the worker's own address to the manager's, as another device in the home would send.
-    pub(super) fn beside_the_overlay(&self) -> Ends {
-        Ends {
-            sender: self.worker().holder(),
-            receiver: self.manager().holder(),
-            address: self.manager().addr(),
-        }
-    }
-
-    /// From a container on the worker to one on the manager.
-    pub(super) fn between_containers(&self) -> anyhow::Result<Ends> {
-        let sender = self.cluster.wait_for_tasks("streams", 1, patiently())?.remove(0);
-        let (_, address) = self.caller.addresses.first().context("the caller has no address")?;
-        Ok(Ends { sender: sender.pid, receiver: self.caller.pid, address: (*address).into() })
-    }
-
-    fn files(&self) -> SocketAddr {
-        SocketAddr::new(self.manager().addr(), FILES_PORT)
     }
 
     fn visited(
@@ -236,7 +203,7 @@ impl<'a> Home<'a> {
         self.cluster.node(MANAGER)
     }
 
-    pub(super) fn worker(&self) -> &Node {
+    fn worker(&self) -> &Node {
         self.cluster.node(WORKER)
     }
 }
