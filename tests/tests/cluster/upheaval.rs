@@ -1,5 +1,5 @@
-//! A service answers every request while its nodes are drained and restarted: a hundred thousand
-//! in a long run.
+//! A service answers every request while everything around it changes: a hundred thousand in a long
+//! run.
 
 use crate::fixture::{MEMBERS, Scene, cluster};
 use anyhow::ensure;
@@ -13,29 +13,47 @@ const PORT: u16 = 8143;
 const SERVER: &str = "trap 'kill $server; sleep 1; exit 0' TERM; echo well >/www/well; \
      httpd -f -p 80 -h /www & server=$!; wait";
 
-/// Drains a node, and restarts each daemon. Updates and scaling are in [`crate::update`].
-fn drain_and_restart(cluster: &Cluster, scene: &Scene<'_>, drained: usize, done: impl Fn(&str)) {
+/// Makes two updates, scales, drains a node, and restarts each daemon.
+fn change_everything(cluster: &Cluster, scene: &Scene<'_>, done: impl Fn(&str)) {
     let nodes = &cluster.nodes()[..MEMBERS];
-    let name = nodes[drained].name();
-    scene.docker(&["node", "update", "--availability", "drain", name]);
+    let mut old = cluster.running_tasks("all-web").unwrap();
+    for order in ["start-first", "stop-first"] {
+        scene.docker(&["service", "update", "-d", "--force", "--update-order", order, "all-web"]);
+        wait_for("new tasks in place of all old ones", patiently(), || {
+            let now = cluster.running_tasks("all-web")?;
+            ensure!(now.len() == 6 && now.iter().all(|task| old.iter().all(|o| o.id != task.id)));
+            old = now;
+            Ok(())
+        })
+        .unwrap();
+        done("updated");
+    }
+    for replicas in [2, 8] {
+        scene.docker(&["service", "scale", "-d", &format!("all-web={replicas}")]);
+        cluster.wait_for_tasks("all-web", replicas, patiently()).unwrap();
+        done("scaled");
+    }
+    let drained = nodes[2].name();
+    scene.docker(&["node", "update", "--availability", "drain", drained]);
     wait_for("the node to be empty", patiently(), || {
         let tasks = cluster.running_tasks("all-web")?;
-        ensure!(tasks.len() == 6 && tasks.iter().all(|task| task.node != drained), "{tasks:?}");
+        ensure!(tasks.len() == 8 && tasks.iter().all(|task| task.node != 2), "{tasks:?}");
         Ok(())
     })
     .unwrap();
     done("drained");
-    scene.docker(&["node", "update", "--availability", "active", name]);
+    scene.docker(&["node", "update", "--availability", "active", drained]);
     for node in nodes {
         node.restart_daemon().unwrap();
         cluster.wait_until_ready(MEMBERS).unwrap();
         done("restarted");
     }
+    scene.docker(&["service", "scale", "-d", "all-web=6"]);
     cluster.wait_for_tasks("all-web", 6, patiently()).unwrap();
 }
 
 #[test]
-fn no_request_is_lost_while_nodes_are_drained_and_restarted() {
+fn no_request_is_lost_while_everything_changes() {
     // The requests are for each path: published ports from outside, and the VIP from a container.
     let (rounds, min_requests) = short_or_long((1, 1_500), (3, 50_000));
     let cluster = cluster();
@@ -48,7 +66,8 @@ fn no_request_is_lost_while_nodes_are_drained_and_restarted() {
     let early = ["--health-start-period", "10m", "--health-start-interval", "500ms"];
     let later = ["--health-interval", "5s", "--health-retries", "30"];
     let published = ["--network", "all-app", "-p", &format!("{PORT}:80")];
-    let options = [&published[..], &check, &early, &later].concat();
+    let two_at_once = ["--update-parallelism", "2"];
+    let options = [&published[..], &two_at_once, &check, &early, &later].concat();
     scene.service("all-web", 6, &options, &["sh", "-c", SERVER]);
     let nodes = &cluster.nodes()[..MEMBERS];
     let both = nodes.iter().flat_map(|node| {
@@ -67,9 +86,8 @@ fn no_request_is_lost_while_nodes_are_drained_and_restarted() {
     let done = |what: &str| eprintln!("after {:.2} s: {what}", start.elapsed().as_secs_f64());
     let outside = Load::from_host(cluster.client(0), 2, min_requests, &published).unwrap();
     let inside = Load::paced_from_task(&probe, 2, min_requests, &[vip]).unwrap();
-    for round in 0..rounds {
-        // The first node has the probe. A drained node stays empty, so the others take turns.
-        drain_and_restart(&cluster, &scene, 2 - round % 2, done);
+    for _ in 0..rounds {
+        change_everything(&cluster, &scene, done);
     }
     let (outside, inside) = (outside.stop().unwrap(), inside.stop().unwrap());
     let all = outside.answered + inside.answered;
