@@ -7,7 +7,7 @@ use axum::{
 };
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
-use shoal_common::spawn;
+use shoal_common::{DECIMAL_UNITS, scaled_size, spawn};
 use shoal_registry::Step;
 use std::convert::Infallible;
 use tokio::sync::mpsc;
@@ -107,22 +107,7 @@ fn bar(done: u64, all: u64) -> String {
 
 /// Four significant digits and a decimal unit.
 fn size(bytes: u64) -> String {
-    let (mut number, mut units) = (bytes as f64, ["B", "kB", "MB", "GB", "TB"].into_iter());
-    let mut unit = units.next().unwrap_or_default();
-    while number >= 1_000.0
-        && let Some(next) = units.next()
-    {
-        (number, unit) = (number / 1_000.0, next);
-    }
-    let digits = if number >= 100.0 {
-        1
-    } else if number >= 10.0 {
-        2
-    } else {
-        3
-    };
-    let text = format!("{number:.digits$}");
-    format!("{}{unit}", text.trim_end_matches('0').trim_end_matches('.'))
+    scaled_size(i64::try_from(bytes).unwrap_or(i64::MAX), 1000.0, DECIMAL_UNITS, 4)
 }
 
 #[cfg(test)]
