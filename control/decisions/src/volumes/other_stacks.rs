@@ -31,11 +31,9 @@ impl<'a> OtherStacks<'a> {
         Ok(OtherStacks { state, mounts: usage::mounts_by_data(state), usages: usage::all(state)? })
     }
 
-    /// At most one for each of the service's mounts.
+    /// At most one for each of the service's mounts. A service without replicas counts too, because
+    /// nothing stops it from starting later.
     pub(super) fn dangers(&self, wanted: &Service) -> Vec<Danger> {
-        if mounts::is_stopped(wanted) {
-            return Vec::new();
-        }
         let mut mounts = StackMount::all(self.state, wanted);
         mounts.retain(|mount| is_guarded(mount) && mount.mount.read_only != Some(true));
         let mut dangers = Vec::new();
@@ -45,7 +43,10 @@ impl<'a> OtherStacks<'a> {
             }
             let program = Program::of(&wanted.spec, slots[0].mount);
             let found = slots.iter().filter_map(|mount| self.danger(mount, &program));
-            if let Some(danger) = found.min_by_key(|danger| danger.kind == DangerKind::Shared) {
+            let worst = found.min_by_key(|danger| {
+                (danger.kind == DangerKind::Shared, !usage::exists(self.state, &danger.data))
+            });
+            if let Some(danger) = worst {
                 tracing::debug!(?danger, "another stack uses a service's data");
                 dangers.push(danger);
             }

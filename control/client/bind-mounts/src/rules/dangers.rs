@@ -24,8 +24,7 @@ impl Guard<'_> {
             .filter(|danger| !facts.stack.skipped.contains(&danger.service))
         {
             let Some(used) = by_data.get(&[danger.service.as_str(), danger.data.as_str()]) else {
-                // For a host path that the plan follows, `writers` also knows the nodes.
-                self.check_unfollowed(danger);
+                self.check_other_data(danger, uses);
                 continue;
             };
             match &danger.kind {
@@ -35,8 +34,11 @@ impl Guard<'_> {
                 DangerKind::SameProgram { is_removed: true, .. }
                     if !is_template(used) && self.is_empty(&danger.data) => {}
                 DangerKind::SameProgram { stack, is_removed } => {
-                    let volume = format!("volumes.{}", used.record.source);
-                    self.object_to_stack(&volume, danger, stack, *is_removed);
+                    let key = &used.record.source;
+                    let edit = format!(
+                        "# for this stack only, give volumes.{key} another `name`, as by a second file or a variable"
+                    );
+                    self.object_to_stack(edit, danger, stack, *is_removed);
                 }
                 // The change has to be made, since the old constraints may forbid the volume's move.
                 DangerKind::Waits => {
@@ -50,16 +52,27 @@ impl Guard<'_> {
         }
     }
 
-    /// The data of a later slot, or with a node's name, has no record.
-    fn check_unfollowed(&mut self, danger: &Danger) {
+    /// The same program on a host path, or on data without a record: that of a later slot, or with a
+    /// node's name.
+    fn check_other_data(&mut self, danger: &Danger, uses: &[Use<'_>]) {
         let DangerKind::SameProgram { stack, is_removed } = &danger.kind else { return };
         let facts = self.facts;
-        let service = facts.stack.services.iter().find(|service| service.name == danger.service);
-        if service
-            .is_some_and(|service| is_unfollowed(&service.name, service.mounts(), &danger.data))
-            && !facts.allowed.share.covers(&danger.data)
-        {
-            self.object_to_stack("the volume", danger, stack, *is_removed);
+        let Danger { service, data, .. } = danger;
+        let used = uses.iter().find(|it| it.record.service == *service && it.record.data == *data);
+        let needs_consent = if let Some(used) = used {
+            let mut neighbours = facts.survey.neighbours.iter();
+            let both_run = !used.service.is_stopped
+                && neighbours.any(|other| other.stack == *stack && other.record.data == *data);
+            // `writers` decides for services that run, because it also knows their nodes.
+            !both_run && !self.may_share(used) && !self.is_configuration(data)
+        } else {
+            let mut services = facts.stack.services.iter();
+            services.any(|it| it.name == *service && is_unfollowed(service, it.mounts(), data))
+                && !facts.allowed.share.covers(data)
+        };
+        if needs_consent {
+            let edit = format!("# for this stack only, mount another volume or path than {data}");
+            self.object_to_stack(edit, danger, stack, *is_removed);
         }
     }
 
@@ -113,11 +126,8 @@ impl Guard<'_> {
         self.object(Rule::LeftData, danger.what.clone(), remedies);
     }
 
-    fn object_to_stack(&mut self, volume: &str, danger: &Danger, stack: &str, is_removed: bool) {
-        let own = format!(
-            "# for this stack only, give {volume} another `name`, as by a second file or a variable"
-        );
-        let own = Remedy::step("To give this stack its own data", own);
+    fn object_to_stack(&mut self, edit: String, danger: &Danger, stack: &str, is_removed: bool) {
+        let own = Remedy::step("To give this stack its own data", edit);
         let flag = format!("--share-data {}", danger.data.quoted());
         let share = if is_removed {
             Remedy::flag("If this stack replaces the other, and continues with its data", flag)

@@ -125,6 +125,12 @@ impl<'a> Guard<'a> {
         self.is_named(&self.facts.allowed.share, &used.record)
     }
 
+    /// Configuration files and sockets are often mounted without `:ro`.
+    pub(super) fn is_configuration(&self, path: &str) -> bool {
+        let is_harmless = |kind| matches!(kind, PathKind::Text | PathKind::Special);
+        !self.facts.survey.nodes_where(path, is_harmless).is_empty()
+    }
+
     /// Whether the managers say that this stack runs the mount's program on its host path.
     fn runs_same_program(&self, used: &Use<'_>, other: &str) -> bool {
         let record = &used.record;
@@ -212,11 +218,7 @@ impl<'a> Guard<'a> {
             "{} would be a second writer of {}, which {other} still writes",
             record.service, record.data
         );
-        // Configuration files and sockets are often mounted without `:ro`.
-        let is_harmless = |kind| matches!(kind, PathKind::Text | PathKind::Special);
-        if !matches!(writer, Writer::Orphan(_))
-            && !facts.survey.nodes_where(&record.data, is_harmless).is_empty()
-        {
+        if !matches!(writer, Writer::Orphan(_)) && self.is_configuration(&record.data) {
             return self.note(Weight::Warning, danger);
         }
         remedies.push(Remedy::flag(

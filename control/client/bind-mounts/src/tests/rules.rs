@@ -156,6 +156,25 @@ fn another_stack_may_share_an_absolute_path_but_no_project_path() {
 }
 
 #[test]
+fn the_same_program_needs_consent_for_the_path_of_a_stopped_stack() {
+    use shoal_model::data::{Danger, DangerKind, DataId};
+    let mut case = Case::on_n2();
+    case.service("shop_db", &["/srv/shop/data:/d"]);
+    case.plan().unwrap();
+    case.survey.dangers.push(Danger {
+        service: "shop_db".into(),
+        data: DataId::parse("/srv/shop/data"),
+        nodes: Default::default(),
+        kind: DangerKind::SameProgram { stack: "old".into(), is_removed: false },
+        what: "shop_db would be a second writer".into(),
+        remedy: String::new(),
+    });
+    case.advises("# for this stack only, mount another volume or path than /srv/shop/data");
+    case.stack.consents.share_data.push("/srv/shop/data".into());
+    case.plan().unwrap();
+}
+
+#[test]
 fn a_renamed_volume_passes_only_if_the_old_one_is_known_to_be_empty_or_the_new_one_is_filled() {
     let mut case = Case::outside();
     case.service("shop_db", &["shop_new:/d"]);

@@ -66,6 +66,7 @@ fn only_the_same_program_on_a_volume_that_is_not_external_is_a_danger() {
     up(&mut world, "blog");
     let twin = |is_removed| [DangerKind::SameProgram { stack: "blog".into(), is_removed }];
     assert_eq!(of_staging(&world, |_| {}), twin(false));
+    assert_eq!(of_staging(&world, |spec| shoal_model::set_replicas(spec, 0)), twin(false));
     assert_eq!(
         of_staging(&world, |spec| container(spec).image = Some("tool".into())),
         [DangerKind::Shared]
