@@ -72,13 +72,14 @@ const STAGES: [Stage; 7] = [
         command: Some("update -d --endpoint-mode dnsrr"),
         tasks: 6,
         target: Target::Tasks,
+        replaces_tasks: true,
         rotating: Some("web"),
-        ..CREATE
     },
     Stage {
         name: "switch to a VIP",
         command: Some("update -d --endpoint-mode vip"),
         tasks: 6,
+        replaces_tasks: true,
         ..CREATE
     },
     Stage { name: "remove", command: Some("rm"), tasks: 0, target: Target::Nothing, ..CREATE },
