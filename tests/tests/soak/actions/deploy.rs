@@ -8,5 +8,8 @@ pub(super) fn run(world: &World, _: &mut Dice) -> anyhow::Result<()> {
     if is_there {
         return remove_stack(world, "extra");
     }
-    world.insist("stack deploy -d --resolve-image never -c soak/extra.yml extra").map(drop)
+    // The same server reports to the same directory in both stacks.
+    let reports = world.file("reports");
+    let options = format!("-d --resolve-image never --share-data {reports}");
+    world.insist(&format!("stack deploy {options} -c soak/extra.yml extra")).map(drop)
 }
