@@ -40,7 +40,7 @@ impl ServerConfigs {
     /// Calls `build` once with all of the provider's groups, and once without P-384.
     ///
     /// # Errors
-    /// Those of `build`.
+    /// If `build` fails.
     pub fn build<E>(
         provider: &CryptoProvider,
         build: impl Fn(Arc<CryptoProvider>) -> Result<ServerConfig, E>,

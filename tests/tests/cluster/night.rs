@@ -23,8 +23,8 @@ fn three_managers() -> Cluster {
     cluster
 }
 
-/// Makes an empty repository that all nodes see. Returns its path, and that of its password file as
-/// Windows saves it.
+/// Makes an empty repository that all nodes see. Returns its path and the path of its password file,
+/// which is written as Windows would save it.
 ///
 /// A key from `restic init` costs every command half a second of CPU time, so this one has the lowest
 /// parameters of scrypt. The tests of the web application's page let Shoal create the repository.

@@ -2,7 +2,7 @@
 //!
 //! A daemon writes the data root's lock, and then kills whoever has the supervisor's. A supervisor takes
 //! its own lock, and then looks whether the other one was written. So one of them sees the other. The
-//! supervisor goes on looking, so that it can prepare the handover before it is killed. It never takes the
+//! supervisor keeps checking, so that it can prepare the handover before it is killed. It never takes the
 //! daemon's lock, which would keep the daemon from starting.
 //!
 //! If a cleaner deletes the supervisor's lock, the supervisor takes a new one. Until then, a daemon finds

@@ -52,8 +52,8 @@ impl Guard<'_> {
         }
     }
 
-    /// The same program on a host path, or on data without a record: that of a later slot, or with a
-    /// node's name.
+    /// Checks another stack's program on a host path, or on a volume that the plan has no record of,
+    /// such as a later slot's volume or one that is named after a node.
     fn check_other_data(&mut self, danger: &Danger, uses: &[Use<'_>]) {
         let DangerKind::SameProgram { stack, is_removed } = &danger.kind else { return };
         let facts = self.facts;
