@@ -3,8 +3,8 @@ use crate::{
     Allocator, Orchestrator, Revision, allocate, orchestrate, revise, roll_back, schedule,
 };
 use shoal_model::{
-    Availability, Change, Cluster, JoinTokens, Meta, Network, Node, NodeDescription, NodeOverlay,
-    NodeState, NodeStatus, Object, Role, Service, State, Task, TaskState, Timestamp, docker,
+    Change, Cluster, JoinTokens, Meta, Network, Node, NodeDescription, NodeOverlay, NodeState,
+    Object, Service, State, Task, TaskState, Timestamp, docker,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -128,12 +128,6 @@ impl World {
 
     pub(crate) fn node(&mut self, id: &str) {
         self.put(Object::Node(Box::new(Node {
-            id: id.to_owned(),
-            meta: Meta::default(),
-            name: String::new(),
-            labels: BTreeMap::new(),
-            role: Role::Worker,
-            availability: Availability::Active,
             description: Some(NodeDescription {
                 hostname: format!("host-{id}"),
                 os: "linux".to_owned(),
@@ -142,24 +136,12 @@ impl World {
                 memory_bytes: 1 << 30,
                 ..NodeDescription::default()
             }),
-            status: NodeStatus {
-                state: NodeState::Ready,
-                message: String::new(),
-                addr: String::new(),
-            },
-            manager_addr: None,
             overlay: NodeOverlay {
                 public_key: Some(format!("key-{id}")),
                 endpoint: Some("192.0.2.1:51820".parse().unwrap()),
                 address: None,
             },
-            down_since: None,
-            grace: None,
-            volume_claims: Vec::new(),
-            volume_moves: Vec::new(),
-            site: None,
-            attachments: vec![],
-            tls: None,
+            ..Node::new(id.to_owned(), NodeState::Ready)
         })));
     }
 

@@ -640,6 +640,29 @@ impl Network {
 }
 
 impl Node {
+    /// An active worker about which nothing else is known.
+    pub fn new(id: String, state: NodeState) -> Node {
+        Node {
+            id,
+            meta: Meta::default(),
+            name: String::new(),
+            labels: BTreeMap::new(),
+            role: Role::Worker,
+            availability: Availability::Active,
+            description: None,
+            status: NodeStatus { state, message: String::new(), addr: String::new() },
+            manager_addr: None,
+            overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
+            down_since: None,
+            grace: None,
+            volume_claims: Vec::new(),
+            volume_moves: Vec::new(),
+            site: None,
+            attachments: Vec::new(),
+            tls: None,
+        }
+    }
+
     /// Host name, or the id if the host name is unknown.
     pub fn hostname(&self) -> &str {
         self.description.as_ref().map_or(self.id.as_str(), |d| d.hostname.as_str())

@@ -12,8 +12,8 @@ use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 use shoal_decisions::Scheduler;
 use shoal_model::{
-    Availability, Change, MadeBy, Meta, Node, NodeDescription, NodeOverlay, NodeState, NodeStatus,
-    Object, Role, Service, State, Task, TaskState, TaskStatus, TaskTimes, Timestamp, docker,
+    Change, MadeBy, Meta, Node, NodeDescription, NodeOverlay, NodeState, NodeStatus, Object,
+    Service, State, Task, TaskState, TaskStatus, TaskTimes, Timestamp, docker,
 };
 use std::{
     collections::BTreeMap,
@@ -283,15 +283,10 @@ fn node(number: usize) -> Node {
     let disk = if number.is_multiple_of(OTHER_DISK) { "hdd" } else { "ssd" };
     let label = |key: &str, value: String| (key.to_owned(), value);
     Node {
-        id: id('n', number),
-        meta: Meta::default(),
-        name: String::new(),
         labels: BTreeMap::from([
             label("disk", disk.to_owned()),
             label("zone", format!("zone-{}", zone_of(number))),
         ]),
-        role: Role::Worker,
-        availability: Availability::Active,
         description: Some(NodeDescription {
             hostname: format!("node-{number}"),
             os: "linux".to_owned(),
@@ -305,19 +300,12 @@ fn node(number: usize) -> Node {
             message: String::new(),
             addr: "192.0.2.1".to_owned(),
         },
-        manager_addr: None,
-        down_since: None,
-        grace: None,
-        volume_claims: Vec::new(),
-        volume_moves: Vec::new(),
-        site: None,
-        attachments: vec![],
-        tls: None,
         overlay: NodeOverlay {
             public_key: None,
             endpoint: None,
             address: u32::try_from(number).ok().map(Ipv4Addr::from_bits),
         },
+        ..Node::new(id('n', number), NodeState::Ready)
     }
 }
 

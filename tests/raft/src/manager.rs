@@ -7,9 +7,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use shoal_common::chain;
-use shoal_model::{
-    Availability, Change, Meta, Node, NodeOverlay, NodeState, NodeStatus, Object, Role,
-};
+use shoal_model::{Change, Node, NodeState, Object};
 use shoal_store::{RaftCall, Store, StoreConfig, StoreError, Transport};
 use std::{
     collections::BTreeMap, future::pending, net::Ipv4Addr, rc::Rc, sync::Arc, time::Duration,
@@ -165,23 +163,5 @@ fn failure(error: StoreError) -> Failure {
 
 /// A change that creates an object. The store refuses it if the object exists.
 fn make(id: &str) -> Change {
-    Change::Put(Object::Node(Box::new(Node {
-        id: id.into(),
-        meta: Meta::default(),
-        name: String::new(),
-        labels: BTreeMap::new(),
-        role: Role::Worker,
-        availability: Availability::Active,
-        description: None,
-        status: NodeStatus { state: NodeState::Ready, message: String::new(), addr: String::new() },
-        manager_addr: None,
-        overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
-        down_since: None,
-        grace: None,
-        volume_claims: Vec::new(),
-        volume_moves: Vec::new(),
-        site: None,
-        attachments: vec![],
-        tls: None,
-    })))
+    Change::Put(Object::Node(Box::new(Node::new(id.into(), NodeState::Ready))))
 }

@@ -7,8 +7,8 @@ use crate::volumes::local_volumes;
 use proptest::prelude::*;
 use shoal_model::{
     Availability, Change, GenericResource, Load, Meta, Node, NodeDescription, NodeOverlay,
-    NodeSite, NodeState, NodeStatus, Object, Role, Service, SiteId, State, Task, TaskState,
-    TaskStatus, Timestamp, docker,
+    NodeSite, NodeState, Object, Service, SiteId, State, Task, TaskState, TaskStatus, Timestamp,
+    docker,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -208,30 +208,16 @@ type TaskParameters = (u8, u8, u8, u8, u8);
 
 fn node(number: usize, (zone, rack, mood, cpus, gpus): NodeParameters) -> Node {
     let mut node = Node {
-        id: format!("n{number}"),
-        meta: Meta::default(),
-        name: String::new(),
-        labels: BTreeMap::new(),
-        role: Role::Worker,
-        availability: Availability::Active,
         description: Some(NodeDescription {
             nano_cpus: i64::from(cpus) * SECOND,
             ..NodeDescription::default()
         }),
-        status: NodeStatus { state: NodeState::Ready, message: String::new(), addr: String::new() },
-        manager_addr: None,
         overlay: NodeOverlay {
             public_key: None,
             endpoint: None,
             address: Some("10.0.0.2".parse().unwrap()),
         },
-        down_since: None,
-        grace: None,
-        volume_claims: Vec::new(),
-        volume_moves: Vec::new(),
-        site: None,
-        attachments: vec![],
-        tls: None,
+        ..Node::new(format!("n{number}"), NodeState::Ready)
     };
     let description = node.description.as_mut().unwrap();
     match gpus {

@@ -8,8 +8,7 @@ use shoal_identity::{
 };
 use shoal_model::{
     Availability, Change, Cluster, ControlError, ErrorKind, HostNetworks, JoinTokens, Meta,
-    Network, Node, NodeDescription, NodeOverlay, NodeState, NodeStatus, Object, Role, State,
-    docker,
+    Network, Node, NodeDescription, NodeState, NodeStatus, Object, Role, State, docker,
 };
 use shoal_store::UnlockKey;
 use std::{collections::BTreeMap, net::Ipv6Addr, time::Duration};
@@ -175,27 +174,15 @@ pub(crate) fn create_with(
         root_rotation: None,
     };
     let node = Node {
-        id: node_id,
-        meta: Meta::default(),
-        name: String::new(),
-        labels: BTreeMap::new(),
         role: Role::Manager,
         availability,
-        description: None,
         status: NodeStatus {
             state: NodeState::Unknown,
             message: String::new(),
             addr: config.advertise.ip().to_string(),
         },
         manager_addr: Some(config.advertise.to_string()),
-        overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
-        down_since: None,
-        grace: None,
-        volume_claims: Vec::new(),
-        volume_moves: Vec::new(),
-        site: None,
-        attachments: vec![],
-        tls: None,
+        ..Node::new(node_id, NodeState::Unknown)
     };
     let description = Some(NodeDescription { host_networks, ..NodeDescription::default() });
     let ingress = ingress(&cluster, Node { description, ..node.clone() })?;

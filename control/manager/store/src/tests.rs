@@ -4,35 +4,18 @@ use crate::{
     types::{Batch, LogId, SnapshotMeta, Transaction},
 };
 use openraft::CommittedLeaderId;
-use shoal_model::{
-    ApplyError, Availability, Change, Meta, Node, NodeOverlay, NodeState, NodeStatus, Object,
-    ObjectKind, Role, Timestamp,
-};
+use shoal_model::{ApplyError, Change, Meta, Node, NodeState, Object, ObjectKind, Timestamp};
 use shoal_test_support::PATIENCE;
-use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 use tempfile::TempDir;
 
 const ME: &str = "manager1";
 
 fn node(id: &str, version: u64, name: &str) -> Node {
     Node {
-        id: id.into(),
         meta: Meta { version, ..Meta::default() },
         name: name.into(),
-        labels: BTreeMap::new(),
-        role: Role::Worker,
-        availability: Availability::Active,
-        description: None,
-        status: NodeStatus { state: NodeState::Ready, message: String::new(), addr: String::new() },
-        manager_addr: None,
-        overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
-        down_since: None,
-        grace: None,
-        volume_claims: Vec::new(),
-        volume_moves: Vec::new(),
-        site: None,
-        attachments: vec![],
-        tls: None,
+        ..Node::new(id.into(), NodeState::Ready)
     }
 }
 

@@ -1,12 +1,9 @@
 //! Kills a writer at random moments: every acknowledged proposal must be there, and none partly.
 #![allow(clippy::unwrap_used, reason = "a test fails by it")]
 
-use shoal_model::{
-    Availability, Change, Meta, Node, NodeOverlay, NodeState, NodeStatus, Object, Role,
-};
+use shoal_model::{Change, Node, NodeState, Object};
 use shoal_store::{NoTransport, Store, StoreConfig};
 use std::{
-    collections::BTreeMap,
     io::{BufRead, BufReader, Write},
     path::Path,
     process::{Command, Stdio},
@@ -21,29 +18,7 @@ fn config(dir: &Path) -> StoreConfig {
 }
 
 fn put(id: String) -> Change {
-    Change::Put(Object::Node(Box::new(Node {
-        id,
-        meta: Meta::default(),
-        name: String::new(),
-        labels: BTreeMap::new(),
-        role: Role::Worker,
-        availability: Availability::Active,
-        description: None,
-        status: NodeStatus {
-            state: NodeState::Unknown,
-            message: String::new(),
-            addr: String::new(),
-        },
-        manager_addr: None,
-        overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
-        down_since: None,
-        grace: None,
-        volume_claims: Vec::new(),
-        volume_moves: Vec::new(),
-        site: None,
-        attachments: vec![],
-        tls: None,
-    })))
+    Change::Put(Object::Node(Box::new(Node::new(id, NodeState::Unknown))))
 }
 
 /// The child: writes pairs from four tasks and prints the name of each pair once acknowledged.

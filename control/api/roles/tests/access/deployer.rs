@@ -421,32 +421,13 @@ fn a_removed_service_can_be_created_again_with_the_protection_of_its_volume_and_
 
 #[test]
 fn anonymous_volumes_pass_only_within_a_stack_also_after_their_service_is_removed() {
-    use shoal_model::{Availability, NodeDescription, NodeOverlay, NodeState, NodeStatus, Role};
+    use shoal_model::{NodeDescription, NodeState};
     for (stack, is_allowed) in [("shop", true), ("blog", false)] {
         let mut state = state();
         let volumes = vec!["anonymous.old.1.a".to_owned()];
         let node = shoal_model::Node {
-            id: "n1".to_owned(),
-            meta: Meta::default(),
-            name: String::new(),
-            labels: Default::default(),
-            role: Role::Worker,
-            availability: Availability::Active,
             description: Some(NodeDescription { volumes, ..NodeDescription::default() }),
-            status: NodeStatus {
-                state: NodeState::Ready,
-                message: String::new(),
-                addr: String::new(),
-            },
-            manager_addr: None,
-            overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
-            down_since: None,
-            grace: None,
-            volume_claims: Vec::new(),
-            volume_moves: Vec::new(),
-            site: None,
-            attachments: Vec::new(),
-            tls: None,
+            ..shoal_model::Node::new("n1".to_owned(), NodeState::Ready)
         };
         apply(&mut state, vec![Change::Put(Object::Node(Box::new(node)))]);
         let heir = creation(&labels(json!({ "shoal.volume.anonymous-of": "old" })));

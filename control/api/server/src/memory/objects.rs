@@ -5,7 +5,7 @@ use crate::backend::{LocalState, SwarmInfo};
 use ipnetwork::{Ipv4Network, Ipv6Network};
 use shoal_model::{
     Availability, Change, Cluster, ControlError, JoinTokens, Meta, Network, Node, NodeDescription,
-    NodeOverlay, NodeState, NodeStatus, NodeTls, Object, Role, docker,
+    NodeState, NodeStatus, NodeTls, Object, Role, docker,
 };
 use std::{
     collections::BTreeMap,
@@ -101,10 +101,6 @@ fn root_digest() -> String {
 
 pub(super) fn node(id: &str, hostname: &str, role: Role, availability: Availability) -> Node {
     Node {
-        id: id.to_owned(),
-        meta: Meta::default(),
-        name: String::new(),
-        labels: BTreeMap::new(),
         role,
         availability,
         description: Some(NodeDescription {
@@ -121,14 +117,7 @@ pub(super) fn node(id: &str, hostname: &str, role: Role, availability: Availabil
             message: String::new(),
             addr: "127.0.0.1".to_owned(),
         },
-        manager_addr: None,
-        overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
-        down_since: None,
-        grace: None,
-        volume_claims: Vec::new(),
-        volume_moves: Vec::new(),
-        site: None,
-        attachments: vec![],
         tls: Some(NodeTls { root: Some(root_digest()), trust: vec![root_digest()], since: None }),
+        ..Node::new(id.to_owned(), NodeState::Ready)
     }
 }

@@ -14,14 +14,14 @@ use shoal_common::boxed;
 use shoal_decisions::successor_lifetime;
 use shoal_identity::{Identity, JoinToken, NodeCertificate, Peer, id, unknown_node};
 use shoal_model::{
-    Availability, Change, ControlError, JoinTokens, Meta, Node, NodeOverlay, NodeState, NodeStatus,
-    NodeTls, Object, Role, Timestamp,
+    Availability, Change, ControlError, JoinTokens, Node, NodeState, NodeStatus, NodeTls, Object,
+    Role, Timestamp,
 };
 use shoal_rpc::{
     IssueReply, IssueRequest, RootReply, RootRequest, certificates_server::Certificates,
 };
 use shoal_store::Store;
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc};
 use tokio::sync::watch;
 use tonic::{Response, Status};
 
@@ -158,27 +158,15 @@ impl CertificateIssuer {
         let node_id = id::new();
         let (reply, tls) = self.sign(request, &node_id, role).await?;
         let node = Node {
-            id: node_id.clone(),
-            meta: Meta::default(),
-            name: String::new(),
-            labels: BTreeMap::new(),
             role,
             availability,
-            description: None,
             status: NodeStatus {
                 state: NodeState::Unknown,
                 message: "the node has joined and is starting".to_owned(),
                 addr: request.addr.to_string(),
             },
-            manager_addr: None,
-            overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
-            down_since: None,
-            grace: None,
-            volume_claims: Vec::new(),
-            volume_moves: Vec::new(),
-            site: None,
-            attachments: vec![],
             tls: Some(tls),
+            ..Node::new(node_id.clone(), NodeState::Unknown)
         };
         self.heartbeats.expect_first(&node_id);
         self.store

@@ -2,8 +2,7 @@
 use super::set_rebalance;
 use crate::{identity::FIRST_ROOT, world::World};
 use shoal_model::{
-    Availability, Change, Cluster, JoinTokens, Meta, Network, Node, NodeOverlay, NodeState,
-    NodeStatus, NodeTls, Object, Role, docker,
+    Change, Cluster, JoinTokens, Meta, Network, Node, NodeState, NodeTls, Object, Role, docker,
 };
 use std::collections::BTreeMap;
 
@@ -60,31 +59,14 @@ impl World {
     pub(crate) fn new_node(&self, host: usize, id: String) -> Node {
         let manager = host < self.config.managers;
         Node {
-            id,
-            meta: Meta::default(),
-            name: String::new(),
             labels: BTreeMap::from([("zone".to_owned(), self.config.zones[host].to_owned())]),
             role: if manager { Role::Manager } else { Role::Worker },
-            availability: Availability::Active,
-            description: None,
-            status: NodeStatus {
-                state: NodeState::Unknown,
-                message: String::new(),
-                addr: String::new(),
-            },
-            manager_addr: None,
-            overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
-            down_since: None,
-            grace: None,
-            volume_claims: Vec::new(),
-            volume_moves: Vec::new(),
-            site: None,
-            attachments: vec![],
             tls: self.tls(host).map(|tls| NodeTls {
                 root: Some(tls.certificate.root.clone()),
                 trust: tls.trust.clone(),
                 since: None,
             }),
+            ..Node::new(id, NodeState::Unknown)
         }
     }
 }

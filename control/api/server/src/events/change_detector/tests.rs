@@ -1,8 +1,8 @@
 use super::*;
 use serde_json::{Value, json};
 use shoal_model::{
-    Change, Cluster, Content, Dependency, JoinTokens, Meta, NodeDescription, NodeOverlay,
-    NodeState, NodeStatus, Object, UpdateState, UpdateStatus, docker,
+    Change, Cluster, Content, Dependency, JoinTokens, Meta, NodeDescription, NodeState, Object,
+    UpdateState, UpdateStatus, docker,
 };
 use std::sync::Arc;
 
@@ -29,26 +29,13 @@ fn cluster(id: &str) -> Object {
 
 fn node(id: &str, role: Role) -> Node {
     Node {
-        id: id.to_owned(),
-        meta: Meta::default(),
-        name: String::new(),
-        labels: BTreeMap::new(),
         role,
-        availability: Availability::Active,
         description: Some(NodeDescription {
             hostname: format!("host-{id}"),
             ..NodeDescription::default()
         }),
-        status: NodeStatus { state: NodeState::Ready, message: String::new(), addr: String::new() },
         manager_addr: (role == Role::Manager).then(|| "192.0.2.1:2377".to_owned()),
-        overlay: NodeOverlay { public_key: None, endpoint: None, address: None },
-        down_since: None,
-        grace: None,
-        volume_claims: Vec::new(),
-        volume_moves: Vec::new(),
-        site: None,
-        attachments: vec![],
-        tls: None,
+        ..Node::new(id.to_owned(), NodeState::Ready)
     }
 }
 

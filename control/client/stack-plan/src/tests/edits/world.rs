@@ -7,8 +7,8 @@ use shoal_decisions::{
 };
 use shoal_files::{FileIdentity, PathKind, PathReport, SentFiles, Tree};
 use shoal_model::{
-    Availability, Change, DataFormat, JoinTokens, Meta, Node, NodeDescription, NodeOverlay,
-    NodeState, NodeStatus, Object, Role, State, Timestamp, VolumeClaim,
+    Change, DataFormat, JoinTokens, Meta, Node, NodeDescription, NodeOverlay, NodeState, Object,
+    State, Timestamp, VolumeClaim,
     data::{ConversionStep, ConvertRequest, DataId},
     engines::EngineReport,
     stacks::{
@@ -322,29 +322,15 @@ fn settings() -> shoal_model::Cluster {
 
 fn node(id: &str) -> Node {
     Node {
-        id: id.to_owned(),
-        meta: Meta::default(),
-        name: String::new(),
-        labels: BTreeMap::new(),
-        role: Role::Worker,
-        availability: Availability::Active,
         description: Some(NodeDescription {
             hostname: id.to_owned(),
             ..NodeDescription::default()
         }),
-        status: NodeStatus { state: NodeState::Ready, message: String::new(), addr: String::new() },
-        manager_addr: None,
         overlay: NodeOverlay {
             public_key: Some(format!("key-{id}")),
             endpoint: Some("192.0.2.1:51820".parse().unwrap()),
             address: Some(Ipv4Addr::new(10, 0, 0, id.as_bytes()[1])),
         },
-        down_since: None,
-        grace: None,
-        volume_claims: Vec::new(),
-        volume_moves: Vec::new(),
-        site: None,
-        attachments: Vec::new(),
-        tls: None,
+        ..Node::new(id.to_owned(), NodeState::Ready)
     }
 }
