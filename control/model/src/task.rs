@@ -109,6 +109,14 @@ pub struct TaskStatus {
     pub container: Option<ContainerStatus>,
 }
 
+impl TaskStatus {
+    /// A status without a message, an error or a container.
+    pub fn new(state: TaskState, since: Timestamp) -> TaskStatus {
+        let (message, err) = (String::new(), String::new());
+        TaskStatus { state, since, message, err, cause: None, container: None }
+    }
+}
+
 /// The container of a task.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ContainerStatus {
@@ -287,6 +295,40 @@ impl PublishedPort {
 }
 
 impl Task {
+    /// A task that is to run, and has no name, slot, node or predecessor.
+    pub fn new(
+        id: String,
+        service_id: String,
+        spec: Arc<docker::TaskSpec>,
+        status: TaskStatus,
+    ) -> Task {
+        Task {
+            id,
+            meta: Meta::default(),
+            service_id,
+            slot: 0,
+            node_id: None,
+            spec,
+            spec_version: 0,
+            name: String::new(),
+            desired: TaskState::Running,
+            not_before: Timestamp::default(),
+            status,
+            networks: Vec::new(),
+            lacks_addresses: false,
+            made_by: MadeBy::Scale,
+            replaces: None,
+            expectation: None,
+            restarts: 0,
+            job_iteration: None,
+            times: TaskTimes::default(),
+            assigned_generic_resources: Vec::new(),
+            host_ports: Vec::new(),
+            host_addresses: None,
+            empty_volumes: Vec::new(),
+        }
+    }
+
     /// Whether the task that it succeeds passed no readiness check.
     pub fn succeeds_withdrawn_task(&self) -> bool {
         self.expectation.as_ref().is_some_and(|expected| expected.was_withdrawn)

@@ -12,8 +12,8 @@ use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 use shoal_decisions::Scheduler;
 use shoal_model::{
-    Change, MadeBy, Meta, Node, NodeDescription, NodeOverlay, NodeState, NodeStatus, Object,
-    Service, State, Task, TaskState, TaskStatus, TaskTimes, Timestamp, docker,
+    Change, Node, NodeDescription, NodeOverlay, NodeState, NodeStatus, Object, Service, State,
+    Task, TaskState, TaskStatus, Timestamp, docker,
 };
 use std::{
     collections::BTreeMap,
@@ -345,37 +345,16 @@ fn service(number: usize) -> Service {
 
 fn task(service: usize, slot: usize, service_id: &str, spec: &Arc<docker::TaskSpec>) -> Task {
     let id = id('t', service << 32 | slot);
+    let status = TaskStatus {
+        message: "pending task scheduling".to_owned(),
+        ..TaskStatus::new(TaskState::Pending, NOW)
+    };
     Task {
         name: format!("service-{service}.{slot}.{id}"),
-        id,
-        meta: Meta::default(),
-        service_id: service_id.to_owned(),
         slot: slot as u64,
-        node_id: None,
-        spec: spec.clone(),
         spec_version: 1,
-        desired: TaskState::Running,
         not_before: NOW,
-        status: TaskStatus {
-            state: TaskState::Pending,
-            since: NOW,
-            message: "pending task scheduling".to_owned(),
-            err: String::new(),
-            cause: None,
-            container: None,
-        },
-        networks: Vec::new(),
-        made_by: MadeBy::default(),
-        restarts: 0,
-        replaces: None,
-        expectation: None,
-        job_iteration: None,
-        times: TaskTimes::default(),
-        assigned_generic_resources: Vec::new(),
-        host_ports: Vec::new(),
-        host_addresses: None,
-        empty_volumes: Vec::new(),
-        lacks_addresses: false,
+        ..Task::new(id, service_id.to_owned(), spec.clone(), status)
     }
 }
 

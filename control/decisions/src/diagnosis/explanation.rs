@@ -9,10 +9,9 @@ use super::{
 use crate::{liveness::serves, scheduler::candidates, serving::Serving, volumes::Volumes};
 use shoal_labels::{ALLOW_FROM, ALLOW_TO, CANARY_WEIGHT, WATCH, Watch};
 use shoal_model::{
-    ExplainedNode, ExplainedTask, MadeBy, Meta, Node, NodeState, PUBLISH_ADDRESSES_LABEL,
-    PortAddresses, Service, ServiceExplanation, ServiceTaskCounts, State, Task, TaskState,
-    TaskStatus, TaskTimes, Timestamp, UpdateStatus, cluster_attachments, host_mode_ports,
-    requested_ports,
+    ExplainedNode, ExplainedTask, Node, NodeState, PUBLISH_ADDRESSES_LABEL, PortAddresses, Service,
+    ServiceExplanation, ServiceTaskCounts, State, Task, TaskState, TaskStatus, Timestamp,
+    UpdateStatus, cluster_attachments, host_mode_ports, requested_ports,
 };
 use std::{cell::Cell, sync::Arc};
 
@@ -252,37 +251,13 @@ fn next_task(state: &State, service: &Service, now: Timestamp) -> Task {
     let template = template
         .unwrap_or_else(|| Arc::new(service.spec.task_template.clone().unwrap_or_default()));
     let present = state.tasks_of_service(&service.id).next();
+    let status = TaskStatus::new(TaskState::Pending, now);
     Task {
-        id: String::new(),
-        meta: Meta::default(),
-        service_id: service.id.clone(),
-        slot: 0,
-        node_id: None,
-        spec: template,
         spec_version: service.spec_version,
-        name: String::new(),
-        desired: TaskState::Running,
         not_before: now,
-        status: TaskStatus {
-            state: TaskState::Pending,
-            since: now,
-            message: String::new(),
-            err: String::new(),
-            cause: None,
-            container: None,
-        },
         // Their drivers are among the requirements.
         networks: present.map(|task| task.networks.clone()).unwrap_or_default(),
-        made_by: MadeBy::Scale,
-        restarts: 0,
-        replaces: None,
-        expectation: None,
         job_iteration: service.iteration(),
-        times: TaskTimes::default(),
-        assigned_generic_resources: Vec::new(),
-        host_ports: Vec::new(),
-        host_addresses: None,
-        empty_volumes: Vec::new(),
-        lacks_addresses: false,
+        ..Task::new(String::new(), service.id.clone(), template, status)
     }
 }

@@ -6,9 +6,8 @@ use crate::sites::Affinity;
 use crate::volumes::local_volumes;
 use proptest::prelude::*;
 use shoal_model::{
-    Availability, Change, GenericResource, Load, Meta, Node, NodeDescription, NodeOverlay,
-    NodeSite, NodeState, Object, Service, SiteId, State, Task, TaskState, TaskStatus, Timestamp,
-    docker,
+    Availability, Change, GenericResource, Load, Node, NodeDescription, NodeOverlay, NodeSite,
+    NodeState, Object, Service, SiteId, State, Task, TaskState, TaskStatus, Timestamp, docker,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -322,38 +321,9 @@ fn service(
 }
 
 fn task(id: String, service: &Service, version: u64, slot: u64) -> Task {
-    Task {
-        id,
-        meta: Meta::default(),
-        service_id: service.id.clone(),
-        slot,
-        node_id: None,
-        spec: Arc::new(service.spec.task_template.clone().unwrap()),
-        spec_version: version,
-        name: String::new(),
-        desired: TaskState::Running,
-        not_before: Timestamp(0),
-        status: TaskStatus {
-            state: TaskState::Pending,
-            since: Timestamp(0),
-            message: String::new(),
-            err: String::new(),
-            cause: None,
-            container: None,
-        },
-        networks: Vec::new(),
-        assigned_generic_resources: Vec::new(),
-        host_ports: Vec::new(),
-        host_addresses: None,
-        empty_volumes: Vec::new(),
-        lacks_addresses: false,
-        made_by: Default::default(),
-        restarts: 0,
-        replaces: None,
-        expectation: None,
-        job_iteration: None,
-        times: Default::default(),
-    }
+    let spec = Arc::new(service.spec.task_template.clone().unwrap());
+    let status = TaskStatus::new(TaskState::Pending, Timestamp(0));
+    Task { slot, spec_version: version, ..Task::new(id, service.id.clone(), spec, status) }
 }
 
 fn apply(state: &mut State, now: Timestamp, changes: Vec<Change>) {

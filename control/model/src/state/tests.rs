@@ -3,43 +3,19 @@ use crate::{UpdateState, UpdateStatus, docker, task::TaskStatus};
 use std::sync::Arc;
 
 fn task(id: &str, spec_version: u64, image: &str) -> Task {
-    Task {
-        id: id.to_owned(),
-        meta: Meta::default(),
-        service_id: "web".to_owned(),
-        slot: 1,
-        node_id: None,
-        spec: Arc::new(docker::TaskSpec {
-            container_spec: Some(docker::TaskSpecContainerSpec {
-                image: Some(image.to_owned()),
-                ..Default::default()
-            }),
+    let spec = Arc::new(docker::TaskSpec {
+        container_spec: Some(docker::TaskSpecContainerSpec {
+            image: Some(image.to_owned()),
             ..Default::default()
         }),
+        ..Default::default()
+    });
+    let status = TaskStatus::new(TaskState::New, Timestamp(0));
+    Task {
+        slot: 1,
         spec_version,
         name: format!("web.1.{id}"),
-        desired: TaskState::Running,
-        not_before: Timestamp(0),
-        status: TaskStatus {
-            state: TaskState::New,
-            since: Timestamp(0),
-            message: String::new(),
-            err: String::new(),
-            cause: None,
-            container: None,
-        },
-        networks: Vec::new(),
-        assigned_generic_resources: Vec::new(),
-        host_ports: Vec::new(),
-        host_addresses: None,
-        empty_volumes: Vec::new(),
-        lacks_addresses: false,
-        made_by: Default::default(),
-        restarts: 0,
-        replaces: None,
-        expectation: None,
-        job_iteration: None,
-        times: Default::default(),
+        ..Task::new(id.to_owned(), "web".to_owned(), spec, status)
     }
 }
 

@@ -139,42 +139,17 @@ fn leftovers(context: &RunnerContext) -> BTreeSet<String> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use shoal_model::{
-        AssignedTask, MadeBy, Meta, Task, TaskState, TaskStatus, TaskTimes, Timestamp,
-    };
+    use shoal_model::{AssignedTask, Task, TaskState, TaskStatus, Timestamp};
 
     pub(crate) fn assigned(id: &str, state: TaskState, desired: TaskState) -> AssignedTask {
+        let status = TaskStatus::new(state, Timestamp::default());
         let task = Task {
-            id: id.into(),
-            meta: Meta::default(),
-            service_id: "s".into(),
             slot: 1,
             node_id: Some("n".into()),
-            spec: Arc::default(),
             spec_version: 1,
             name: format!("web.1.{id}"),
             desired,
-            not_before: Timestamp::default(),
-            status: TaskStatus {
-                state,
-                since: Timestamp::default(),
-                message: String::new(),
-                err: String::new(),
-                cause: None,
-                container: None,
-            },
-            networks: vec![],
-            made_by: MadeBy::Scale,
-            restarts: 0,
-            replaces: None,
-            expectation: None,
-            job_iteration: None,
-            times: TaskTimes::default(),
-            assigned_generic_resources: vec![],
-            host_ports: vec![],
-            host_addresses: None,
-            empty_volumes: Vec::new(),
-            lacks_addresses: false,
+            ..Task::new(id.into(), "s".into(), Arc::default(), status)
         };
         AssignedTask {
             registry_auth: None,

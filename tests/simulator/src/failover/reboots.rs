@@ -5,7 +5,7 @@ use shoal_decisions::{
     offline::{Ended, Ending, restart_delay},
     standby,
 };
-use shoal_model::{AssignedTask, MadeBy, Task, TaskState, TaskStatus};
+use shoal_model::{AssignedTask, Task, TaskState, TaskStatus};
 use std::time::Duration;
 
 /// The longest time for which a host's line stays down after its power has returned, in ticks.
@@ -60,37 +60,13 @@ impl Night {
     /// The task, as its host has saved it.
     fn database(&self) -> AssignedTask {
         let service = &self.state.services["db"];
+        let spec = service.spec.task_template.clone().expect("it has a mount").into();
+        let status = TaskStatus::new(TaskState::Running, Default::default());
         let task = Task {
-            id: "task".to_owned(),
             name: "db.1.task".to_owned(),
-            meta: Default::default(),
-            service_id: service.id.clone(),
             slot: 1,
-            node_id: None,
-            spec: service.spec.task_template.clone().expect("it has a mount").into(),
             spec_version: service.spec_version,
-            desired: TaskState::Running,
-            not_before: Default::default(),
-            status: TaskStatus {
-                state: TaskState::Running,
-                since: Default::default(),
-                message: String::new(),
-                err: String::new(),
-                cause: None,
-                container: None,
-            },
-            networks: Vec::new(),
-            made_by: MadeBy::Scale,
-            restarts: 0,
-            replaces: None,
-            expectation: None,
-            job_iteration: None,
-            times: Default::default(),
-            assigned_generic_resources: Vec::new(),
-            host_ports: Vec::new(),
-            host_addresses: None,
-            empty_volumes: Vec::new(),
-            lacks_addresses: false,
+            ..Task::new("task".to_owned(), service.id.clone(), spec, status)
         };
         AssignedTask {
             task,

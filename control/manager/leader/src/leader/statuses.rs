@@ -85,9 +85,7 @@ impl StatusWriter {
 mod tests {
     use super::*;
     use crate::testing::new_store;
-    use shoal_model::{
-        Change, MadeBy, Meta, Object, Task, TaskState, TaskStatus, TaskTimes, Timestamp,
-    };
+    use shoal_model::{Change, Object, Task, TaskState, TaskStatus, Timestamp};
 
     /// Maximum length of each text in a status: longer ones are cut.
     const TEXT: usize = 4_096;
@@ -104,30 +102,13 @@ mod tests {
     }
 
     fn task(id: &str) -> Task {
+        let assigned = status(TaskState::Assigned, "");
         Task {
-            id: id.to_owned(),
-            meta: Meta::default(),
-            service_id: "s".to_owned(),
             slot: 1,
             node_id: Some("n".to_owned()),
-            spec: Arc::default(),
             spec_version: 1,
             name: format!("web.1.{id}"),
-            desired: TaskState::Running,
-            not_before: Timestamp::default(),
-            status: status(TaskState::Assigned, ""),
-            networks: vec![],
-            made_by: MadeBy::Scale,
-            restarts: 0,
-            replaces: None,
-            expectation: None,
-            job_iteration: None,
-            times: TaskTimes::default(),
-            assigned_generic_resources: vec![],
-            host_ports: vec![],
-            host_addresses: None,
-            empty_volumes: Vec::new(),
-            lacks_addresses: false,
+            ..Task::new(id.to_owned(), "s".to_owned(), Arc::default(), assigned)
         }
     }
 
