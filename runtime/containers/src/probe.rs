@@ -1,11 +1,11 @@
 //! Runs health probes: one task per container with a health check. The task ends with
 //! [`watch`](crate::monitor::watch). `health` decides when to probe and what the results mean.
 
-use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::Utc;
+use procfs::{process::Process, ticks_per_second};
 use rustix::time::{ClockId, clock_gettime};
 use shoal_common::durations::go;
 use tokio::sync::watch;
@@ -116,14 +116,9 @@ fn note(
 
 /// Age of a process, by the clock that starts at the host's boot. `None` if the process has ended.
 fn age_of(pid: i32) -> Option<Duration> {
-    /// The kernel's time unit in `/proc` (`USER_HZ`), the same on all supported architectures.
-    const TICK: Duration = Duration::from_millis(10);
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // Start time is field 22. The process name, in parentheses, may contain spaces; field 3 follows
-    // it.
-    let ticks = stat[stat.rfind(')')? + 1..].split_whitespace().nth(19)?.parse().ok()?;
+    let ticks = Process::new(pid).ok()?.stat().ok()?.starttime;
     let now = Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?;
-    Some(now.saturating_sub(TICK.saturating_mul(ticks)))
+    Some(now.saturating_sub(Duration::from_millis(ticks * 1_000 / ticks_per_second())))
 }
 
 /// Runs one probe. Returns exit code and output.

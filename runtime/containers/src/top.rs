@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
 use chrono::{DateTime, Local, TimeDelta, Utc};
+use procfs::{Current as _, Uptime, process::Process, ticks_per_second};
 use tokio::process::Command;
 
 use crate::error::{IoContext, RuntimeError};
@@ -18,8 +19,6 @@ use crate::view::first_process;
 const DEFAULT: &str = "-ef";
 /// Titles of the default arguments' columns.
 const TITLES: [&str; 8] = ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"];
-/// Ticks per second in `/proc/<pid>/stat`.
-const TICKS: u64 = 100;
 
 /// The processes of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -156,30 +155,26 @@ fn parse(text: &str, pids: &[i32]) -> Result<Top, RuntimeError> {
 
 /// What `ps -ef` prints, for hosts that do not have it.
 fn without_ps(pids: &[i32]) -> Top {
-    let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let uptime = text("/proc/uptime");
-    let uptime = uptime.split(['.', ' ']).next().and_then(|seconds| seconds.parse::<u64>().ok());
-    let users = text("/etc/passwd");
+    let uptime = Uptime::current().map_or(0, |uptime| uptime.uptime_duration().as_secs());
+    let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     let users: BTreeMap<&str, &str> = users.lines().filter_map(user).collect();
     let rows = pids.iter().filter_map(|pid| {
         // A process that has ended meanwhile is left out.
-        let stat = Stat::parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
-        let status = text(&format!("/proc/{pid}/status"));
-        let uid = status.lines().find_map(|line| line.strip_prefix("Uid:"));
-        let uid = uid.and_then(|ids| ids.split_whitespace().next()).unwrap_or_default();
+        let process = Process::new(*pid).ok()?;
+        let (stat, uid) = (process.stat().ok()?, process.uid().ok()?.to_string());
         let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let command = String::from_utf8_lossy(&command).trim_end_matches('\0').replace('\0', " ");
-        let age = uptime.unwrap_or(0).saturating_sub(stat.start / TICKS);
-        let busy = stat.time / TICKS;
+        let age = uptime.saturating_sub(stat.starttime / ticks_per_second());
+        let busy = (stat.utime + stat.stime) / ticks_per_second();
         let row = [
-            users.get(uid).copied().unwrap_or(uid).to_owned(),
+            users.get(uid.as_str()).copied().unwrap_or(&uid).to_owned(),
             pid.to_string(),
-            stat.parent.to_string(),
+            stat.ppid.to_string(),
             (busy * 100 / age.max(1)).to_string(),
             started(Utc::now(), age),
-            stat.terminal(),
+            terminal(stat.tty_nr()),
             format!("{:02}:{:02}:{:02}", busy / 3600, busy / 60 % 60, busy % 60),
-            if command.is_empty() { format!("[{}]", stat.name) } else { command },
+            if command.is_empty() { format!("[{}]", stat.comm) } else { command },
         ];
         Some(row.to_vec())
     });
@@ -201,45 +196,12 @@ fn started(now: DateTime<Utc>, seconds: u64) -> String {
     start.format(format).to_string()
 }
 
-/// Fields of `/proc/<pid>/stat` (proc(5)).
-#[derive(Debug, PartialEq, Eq)]
-struct Stat {
-    name: String,
-    parent: i32,
-    /// Number of the controlling terminal; 0 if there is none.
-    terminal: u32,
-    /// CPU time in ticks.
-    time: u64,
-    /// Start in ticks since the host's.
-    start: u64,
-}
-
-impl Stat {
-    fn parse(text: &str) -> Option<Self> {
-        // The name may contain blanks and parentheses.
-        let (head, rest) = text.rsplit_once(')')?;
-        let name = head.split_once('(')?.1.to_owned();
-        // Field number 3 is the first of the rest.
-        let fields: Vec<&str> = rest.split_whitespace().collect();
-        let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-        Some(Self {
-            name,
-            parent: fields.get(1)?.parse().ok()?,
-            terminal: u32::try_from(number(7)?).ok()?,
-            time: number(14)?.saturating_add(number(15)?),
-            start: number(22)?,
-        })
-    }
-
-    fn terminal(&self) -> String {
-        // Major numbers 136 to 143 are terminals of devpts (the kernel's devices.txt).
-        let major = (self.terminal >> 8) & 0xfff;
-        let minor = (self.terminal & 0xff) | ((self.terminal >> 12) & 0xfff00);
-        match major {
-            136..=143 => format!("pts/{}", (major - 136) * 256 + minor),
-            4 => format!("tty{minor}"),
-            _ => "?".to_owned(),
-        }
+fn terminal((major, minor): (i32, i32)) -> String {
+    // Major numbers 136 to 143 are terminals of devpts (the kernel's devices.txt).
+    match major {
+        136..=143 => format!("pts/{}", (major - 136) * 256 + minor),
+        4 => format!("tty{minor}"),
+        _ => "?".to_owned(),
     }
 }
 
@@ -270,12 +232,7 @@ mod tests {
 
     #[test]
     fn a_process_is_described_without_ps() {
-        let text = "7 (a) b) S 5 7 7 34817 7 4194304 1 2 3 4 120 30 0 0 20 0 1 0 900 1 2 3";
-        let stat = Stat::parse(text).unwrap();
-        let wanted =
-            Stat { name: "a) b".to_owned(), parent: 5, terminal: 34817, time: 150, start: 900 };
-        assert_eq!(stat, wanted);
-        assert_eq!(stat.terminal(), "pts/1");
+        assert_eq!(terminal((136, 1)), "pts/1");
         let own = i32::try_from(std::process::id()).unwrap();
         let top = without_ps(&[own, i32::MAX]);
         assert_eq!((top.titles.len(), top.processes.len()), (8, 1));

@@ -3,7 +3,8 @@
 //! A missing file never proves that a process has ended. The process still has the file open, so the
 //! kernel lists it in `/proc/PID/fd` (proc_pid_fd(5)). A socket even accepts connections by that path,
 //! if its process has called [`hold`].
-use crate::{hang::stat_from_state, process::arguments_of};
+use crate::process::arguments_of;
+use procfs::process::Process;
 use rustix::{
     fs::{Mode, OFlags, fstat},
     process::{Pid, geteuid},
@@ -82,7 +83,7 @@ pub fn held_by(pid: Pid, path: &Path) -> Option<HeldFile> {
 
 /// The parent of a process. `None` if the process is gone.
 pub fn parent_of(pid: Pid) -> Option<Pid> {
-    Pid::from_raw(stat_from_state(&directory_of(pid))?.split(' ').nth(1)?.parse().ok()?)
+    Pid::from_raw(Process::new(pid.as_raw_nonzero().get()).ok()?.stat().ok()?.ppid)
 }
 
 /// Connects to the process that listens on the deleted `socket`, and names it in its arguments.

@@ -8,10 +8,9 @@
 //! | is stopped, or all its threads sleep although it has a request | 0.7 s |
 //! | uses more than half of a core, or may wait for something else | the caller's [`Patience`] |
 //! | waits for a CPU or a disk | ten times as long |
+use procfs::{process::Process, ticks_per_second};
 use std::{
-    fs,
     future::poll_fn,
-    path::Path,
     pin::pin,
     sync::{
         Arc,
@@ -30,9 +29,6 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(175);
 /// Consecutive looks that must find a process doing nothing. With one ping a second, that leaves
 /// 0.3 s to start a successor within 2 s.
 const IDLE_LOOKS: u32 = 4;
-
-/// The unit of CPU times in proc_pid_stat(5).
-const CLOCK_TICK: Duration = Duration::from_millis(10);
 
 /// How long a response may take.
 #[derive(Clone, Copy, Debug)]
@@ -188,10 +184,10 @@ enum State {
 }
 
 impl State {
-    fn of_stat(stat: &str) -> State {
-        match stat.chars().next() {
-            Some('R' | 'D') => State::WantsToRun,
-            Some('T' | 't') => State::Stopped,
+    fn of_letter(letter: char) -> State {
+        match letter {
+            'R' | 'D' => State::WantsToRun,
+            'T' | 't' => State::Stopped,
             _ => State::Asleep,
         }
     }
@@ -207,15 +203,12 @@ struct Activity {
 impl Activity {
     /// `None` if the process is gone, or its files cannot be opened.
     fn read(pid: u32) -> Option<Activity> {
-        let process = Path::new("/proc").join(pid.to_string());
-        let threads = fs::read_dir(process.join("task")).ok()?.flatten();
-        let stats = threads.filter_map(|thread| stat_from_state(&thread.path()));
-        let state = stats.map(|stat| State::of_stat(&stat)).max()?;
-        let stat = stat_from_state(&process)?;
-        // Fields 14 and 15: utime and stime.
-        let times = stat.split(' ').skip(11).take(2);
-        let ticks: f64 = times.map(|ticks| ticks.parse::<f64>().ok()).sum::<Option<_>>()?;
-        Some(Activity { state, cpu_time: CLOCK_TICK.mul_f64(ticks), read_at: Instant::now() })
+        let process = Process::new(pid.try_into().ok()?).ok()?;
+        let threads = process.tasks().ok()?.filter_map(|thread| thread.ok()?.stat().ok());
+        let state = threads.map(|stat| State::of_letter(stat.state)).max()?;
+        let stat = process.stat().ok()?;
+        let millis = (stat.utime + stat.stime) * 1_000 / ticks_per_second();
+        Some(Activity { state, cpu_time: Duration::from_millis(millis), read_at: Instant::now() })
     }
 
     /// An endless loop also wants to run, but it gets more than half of a core.
@@ -225,12 +218,6 @@ impl Activity {
         });
         self.state == State::WantsToRun && !has_run
     }
-}
-
-/// The `stat` file from its third field on. The name before it may contain any character.
-pub(crate) fn stat_from_state(directory: &Path) -> Option<String> {
-    let stat = fs::read_to_string(directory.join("stat")).ok()?;
-    Some(stat.rsplit_once(") ")?.1.to_owned())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use procfs::{FromRead as _, process::Stat};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -68,8 +69,5 @@ fn kill_below(reaper: i32) {
 
 /// `None` if the process has ended.
 fn parent_of(pid: i32) -> Option<i32> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    // The name, in parentheses, may contain any bytes. State and parent follow it.
-    let rest = &stat[stat.iter().rposition(|byte| *byte == b')')? + 1..];
-    str::from_utf8(rest).ok()?.split_whitespace().nth(1)?.parse().ok()
+    Some(Stat::from_file(format!("/proc/{pid}/stat")).ok()?.ppid)
 }

@@ -8,12 +8,12 @@
 #![expect(unsafe_code, reason = "neither std nor rustix has fork and sigwaitinfo")]
 
 use std::ffi::CStr;
-use std::fs;
 use std::io;
 use std::mem::zeroed;
 use std::ptr;
 
 use libc::c_int;
+use procfs::{FromRead as _, process::Stat};
 use rustix::process::{WaitOptions, wait};
 
 use super::handover::Handover;
@@ -125,11 +125,9 @@ pub(super) fn rename(name: &CStr, args: &[String]) {
     unsafe { ptr::copy_nonoverlapping(text.as_ptr(), start as *mut u8, text.len()) };
 }
 
-/// Address range of this process's arguments, from `/proc/self/stat` (fields 48 and 49).
+/// Address range of this process's arguments.
 fn arguments() -> Option<(usize, usize)> {
-    let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    // The process name, in parentheses, may contain spaces. Field 3 follows it.
-    let mut rest = stat[stat.rfind(')')? + 1..].split_whitespace().skip(45);
-    let (start, end) = (rest.next()?.parse().ok()?, rest.next()?.parse().ok()?);
+    let stat = Stat::from_file("/proc/self/stat").ok()?;
+    let (start, end) = (stat.arg_start?.try_into().ok()?, stat.arg_end?.try_into().ok()?);
     (start > 0 && start < end).then_some((start, end))
 }

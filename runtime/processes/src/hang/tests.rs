@@ -1,5 +1,5 @@
 use super::*;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::{future::pending, process::Command};
 use tokio::time::{advance, sleep};
 
@@ -43,7 +43,7 @@ async fn a_starved_process_gets_ten_times_as_long() {
 
 #[tokio::test(start_paused = true)]
 async fn a_process_that_waits_for_a_disk_does_not_hang() {
-    let on_disk = [State::of_stat("D 1 7 7")];
+    let on_disk = [State::of_letter('D')];
     assert_eq!(wait_and_look(WORKING, sleep(2 * LIMIT), process(&on_disk, 0)).await, Ok(()));
 }
 
@@ -106,4 +106,15 @@ fn a_working_process_wants_to_run_and_uses_cpu_time() {
     let first = read();
     assert_eq!(first.state, State::WantsToRun);
     assert!((0..1_000_000).any(|_| read().cpu_time > first.cpu_time));
+}
+
+#[test]
+fn a_process_whose_name_is_no_text_is_read() {
+    let script = r"printf 'a) \377' >/proc/self/comm; kill -STOP $$";
+    let mut child = Command::new("sh").args(["-c", script]).spawn().unwrap();
+    waitpid(Some(Pid::from_child(&child)), WaitOptions::UNTRACED).unwrap();
+    let state = Activity::read(child.id()).map(|activity| activity.state);
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert_eq!(state, Some(State::Stopped));
 }

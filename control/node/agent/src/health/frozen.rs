@@ -1,10 +1,10 @@
 //! Tasks whose processes stand still. Their kernel still accepts connections, and no health check runs in
 //! a paused container, so nothing else notices them.
 use crate::container::task_of;
+use procfs::process::Process;
 use shoal_containers::{ContainerInfo, ContainerState, Runtime};
 use shoal_model::{FrozenBy, FrozenTask, NodeHealth, Timestamp};
 use shoal_volume_copies::is_frozen_for_backup;
-use std::fs;
 
 /// The tasks that are frozen at this moment.
 pub(super) fn frozen_tasks(runtime: &Runtime, now: Timestamp) -> Vec<FrozenTask> {
@@ -22,10 +22,8 @@ fn frozen_by(container: &ContainerInfo) -> Option<FrozenBy> {
         true if is_frozen_for_backup(container) => Some(FrozenBy::Backup),
         true => Some(FrozenBy::Pause),
         false => {
-            // The state follows the process's name, which may have any bytes (proc_pid_stat(5)).
-            let stat = fs::read(format!("/proc/{}/stat", container.pid?)).ok()?;
-            let after_name = stat.rsplit(|byte| *byte == b')').next()?;
-            after_name.starts_with(b" T").then_some(FrozenBy::Signal)
+            let stat = Process::new(container.pid?).ok()?.stat().ok()?;
+            (stat.state == 'T').then_some(FrozenBy::Signal)
         }
     }
 }
