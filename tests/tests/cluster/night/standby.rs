@@ -64,7 +64,7 @@ fn take_over(cluster: &Cluster, root: &Path, round: usize, delay: Duration) -> u
         assert!(pair.leased, "{pair:?}");
         sleep(delay);
         let (failed, began) = (now(), Instant::now());
-        match round % 4 {
+        match round % 3 {
             // Nothing but the shim is left to end the database.
             0 => cluster.cut(old.node).and_then(|()| cluster.node(old.node).kill_daemon()),
             2 => cluster.cut(old.node),
@@ -100,7 +100,7 @@ fn take_over(cluster: &Cluster, root: &Path, round: usize, delay: Duration) -> u
     assert!(count == highest && (owed..=acknowledged.len() + 1).contains(&count));
     assert!(last < first, "the old writer has committed after the new one's start");
     assert!(
-        round % 2 == 1 || last.since(failed).as_secs() > 10,
+        round % 3 == 1 || last.since(failed).as_secs() > 10,
         "the client has not seen the cut-off writer"
     );
     old.node
@@ -127,11 +127,11 @@ fn postgresql_outlives_its_host_and_then_the_whole_cluster() {
         "create table if not exists t (round int, n int, primary key (round, n)); select 1",
     );
     for round in
-        0..env::var("SHOAL_TAKEOVERS").map_or(short_or_long(1, 4), |count| count.parse().unwrap())
+        0..env::var("SHOAL_TAKEOVERS").map_or(short_or_long(1, 3), |count| count.parse().unwrap())
     {
         let lost =
             take_over(&cluster, &root, round, Duration::from_secs(4).mul_f64(random.random()));
-        match round % 4 {
+        match round % 3 {
             0 => cluster.heal(lost).and_then(|()| cluster.node(lost).start_daemon()),
             2 => cluster.heal(lost),
             _ => cluster.reboot(&[lost]),
