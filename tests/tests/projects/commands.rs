@@ -6,14 +6,18 @@ use crate::{
 };
 use anyhow::ensure;
 use shoal_tests::Outcome;
-use std::{fs, path::Path};
+use std::{fs, path::Path, thread};
 
 const DIRECTORY: &str = "/srv";
 
 pub(crate) fn compare(hosts: &Hosts) -> anyhow::Result<()> {
-    let control = transcript(hosts, Side::Compose)?;
+    let (control, ours) = thread::scope(|scope| {
+        let control = scope.spawn(|| transcript(hosts, Side::Compose));
+        let ours = transcript(hosts, Side::Outside);
+        (control.join().expect("it does not panic"), ours)
+    });
+    let (control, ours) = (control?, ours?);
     ensure!(control.contains("=> 0 in hunter2"), "the control fails:\n{control}");
-    let ours = transcript(hosts, Side::Outside)?;
     let differing = control.lines().zip(ours.lines()).filter(|(control, ours)| control != ours);
     let differing = differing.map(|(control, ours)| format!("Compose: {control}\nShoal:   {ours}"));
     let errors = hosts.path_on(hosts.client(Side::Outside), Path::new(DIRECTORY));
