@@ -44,6 +44,16 @@ fn all_from(host: &str, pages: &Pages) -> bool {
     pages.len() == COUNT && pages.iter().all(|page| page == host)
 }
 
+/// A frontend that rejects its client does so by silence, and these waits need not add up.
+fn at_once(kinds: &[FrontendKind], check: impl Fn(&FrontendKind) + Sync) {
+    thread::scope(|scope| {
+        let check = &check;
+        for kind in kinds {
+            scope.spawn(move || check(kind));
+        }
+    });
+}
+
 fn case(label: &str) -> Case {
     let of_web = |value, holds| Case { service: "web", value, holds };
     let rejects: fn(FrontendKind, &Pages) -> bool = |_, pages| pages.is_empty();
@@ -171,8 +181,15 @@ impl Scene {
             ],
         };
         sh(self.cluster.node(0), &set);
-        for kind in FrontendKind::ALL.into_iter().filter(applies) {
+        let has_effect = |&kind: &FrontendKind| {
             self.expect(&format!("the effect of {name}"), kind, |pages| holds(kind, pages));
+        };
+        let kinds = Vec::from_iter(FrontendKind::ALL.into_iter().filter(applies));
+        if name == ALGORITHM {
+            // Frontends would take each other's turns.
+            kinds.iter().for_each(has_effect);
+        } else {
+            at_once(&kinds, has_effect);
         }
         for kind in FrontendKind::ALL.into_iter().filter(|kind| !applies(kind)) {
             self.expect(&format!("traffic despite {name}"), kind, |pages| pages.len() == COUNT);
@@ -226,9 +243,9 @@ impl Scene {
         let applies = |kind: &FrontendKind| label.effect(*kind) == Effect::Applies;
         let kinds = Vec::from_iter(FrontendKind::ALL.into_iter().filter(applies));
         self.set_checks(FAILING_CHECK);
-        for &kind in &kinds {
+        at_once(&kinds, |&kind| {
             self.expect(&format!("no traffic without {WAIT}"), kind, Pages::is_empty);
-        }
+        });
         sh(manager, &format!("shoal service update -d --label-add {WAIT}=2m web"));
         wait_for("the label on the callers' node", patiently(), || {
             let listed = sh(self.cluster.node(2), "shoal lb inspect web");
@@ -271,11 +288,7 @@ impl Scene {
             .unwrap();
         };
         update(&format!("--label-add {HTTP_MAX_REQUESTS}=1"));
-        thread::scope(|scope| {
-            for kind in FrontendKind::ALL {
-                scope.spawn(move || expect(kind));
-            }
-        });
+        at_once(&FrontendKind::ALL, |&kind| expect(kind));
         update(&format!("--label-rm {HTTP_MAX_REQUESTS}"));
     }
 
