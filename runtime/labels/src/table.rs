@@ -293,7 +293,7 @@ labels! {
         SEED "shoal.volume.seed" [Volume] PLAIN Free Form("an image with project files, or `none`"), "",
             "the volume stands for a [writable path of a project](../data/bind-mounts.md#from-a-laptop-or-ci)";
         RUN_OF "shoal.run.of" [Service] PLAIN OwnName Form("the full name of a service"), "",
-            "marks a job of [`compose run`](../deploy/compose-commands.md#run-a-command-once), which has that service's data and network rights";
+            "marks a job of [`compose run`](../deploy/compose.md#run-a-command-once), which has that service's data and network rights";
         STOPPED "shoal.stopped" [Service] PLAIN Free Form("a JSON object"), "",
             "what `compose start` restores after `compose stop`";
         MIGRATE_UNFINISHED "shoal.migrate.unfinished" [Service] PLAIN Admin Form("`true`"), "", "its move is not finished";
