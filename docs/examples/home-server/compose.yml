@@ -4,9 +4,9 @@ services:
     ports: ["8080:80"]
     deploy:
       labels:
-        shoal.http.host: site.internal
+        shoal.http.host: blog.internal
       placement:
-        constraints: [node.labels.site == home]
+        constraints: [node.labels.place == home]
   feed:
     image: curlimages/curl:8.11.1
     entrypoint:

@@ -21,7 +21,7 @@ use std::{
 
 const MANUAL: &str = include_str!("../../../docs/examples/home-server/README.md");
 const COPIES: &str = "shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.State}}'";
-const FEED_NODES: &str = "shoal service ps -f desired-state=running --format '{{.Node}}' site_feed";
+const FEED_NODES: &str = "shoal service ps -f desired-state=running --format '{{.Node}}' blog_feed";
 /// Travels in requests and volumes, and must not be readable on the way.
 const PAYLOAD: &str = "only-for-the-two-ends";
 /// The first node is the manager, and so the relay.
@@ -322,11 +322,11 @@ fn deploy_home_server(sites: &Sites) {
     copy(sites.node(0), "home-server", &serde_json::json!({ "web": any, "feed": any }));
     let (deployment, _) = split(MANUAL, "Unplug the line");
     follow(sites.nodes(), deployment, str::to_owned);
-    assert_eq!(sites.running_tasks("site_web").unwrap()[0].node, 1);
+    assert_eq!(sites.running_tasks("blog_web").unwrap()[0].node, 1);
 }
 
 fn call_partner_from_home(sites: &Sites) {
-    let feed = sites.running_tasks("site_feed").unwrap().remove(0);
+    let feed = sites.running_tasks("blog_feed").unwrap().remove(0);
     assert_eq!(feed.node, 1);
     let server = (address(Segment::Clients, 0).0, 443);
     let listener = sites.client(0).in_network(|| TcpListener::bind(server)).unwrap().unwrap();
@@ -357,7 +357,7 @@ fn visit_home_server(sites: &Sites) {
 fn move_feed_to_vps(sites: &Sites) {
     let vps = sites.node(0);
     sh(vps, "shoal node update --availability pause node2");
-    sh(vps, "shoal service update -d --force site_feed");
+    sh(vps, "shoal service update -d --force blog_feed");
     sh_until(vps, FEED_NODES, "node1");
     sh(vps, "shoal node update --availability active node2");
 }
@@ -365,7 +365,7 @@ fn move_feed_to_vps(sites: &Sites) {
 /// Follows the page through the outage, which leaves `feed` on the VPS.
 fn unplug_home_for_a_while(sites: &Sites) {
     let (unplugged, plugged) = split(split(MANUAL, "Unplug the line").1, "Plug it in again");
-    let site = || sites.running_tasks("site_web").unwrap().remove(0).pid;
+    let site = || sites.running_tasks("blog_web").unwrap().remove(0).pid;
     let first_process = site();
     sites.cut(1).unwrap();
     follow(sites.nodes(), unplugged, str::to_owned);
@@ -388,8 +388,8 @@ fn the_manuals_home_server_sees_the_visitors_of_its_vps_and_leaves_from_there() 
     let vps = sites.node(0);
     // The outage takes half a minute.
     short_or_long::<fn(&Sites)>(move_feed_to_vps, unplug_home_for_a_while)(&sites);
-    crate::status::advised(vps, "caller-far", "service site_feed")
-        .saying("ms from site_web on node2")
+    crate::status::advised(vps, "caller-far", "service blog_feed")
+        .saying("ms from blog_web on node2")
         .follow("shoal service update --rebalance *", &[]);
     assert_eq!(sh(vps, FEED_NODES), "node2");
     follow(sites.nodes(), split(MANUAL, "Clean up").1, str::to_owned);
