@@ -24,7 +24,8 @@ impl Attempts {
 
     /// Returns all recorded SYNs.
     pub fn read(&self) -> BTreeMap<FlowKey, Attempt> {
-        let taken = self.0.copies().filter(|one| one.key != FlowKey::default());
+        let unused = FlowKey::default();
+        let taken = self.0.copies().filter(|one| one.key != unused);
         taken.map(|one| (one.key, one.attempt)).collect()
     }
 
@@ -41,6 +42,7 @@ impl Attempts {
 
     /// Removes all recorded SYNs.
     pub fn clear(&mut self) {
-        (0..self.0.entries()).for_each(|index| self.0.replace(index, AttemptEntry::default()));
+        let unused = AttemptEntry::default();
+        (0..self.0.entries()).for_each(|index| self.0.replace(index, unused));
     }
 }

@@ -3,21 +3,11 @@ use std::{fs, path::PathBuf};
 
 use aya::{Ebpf, EbpfLoader};
 
-/// Maps that are made smaller, so that many copies fit in memory and are quick to read completely.
-const SMALL: [&str; 12] = [
-    "FLOWS",
-    "HALF_OPEN",
-    "UDP_FORWARD",
-    "UDP_REVERSE",
-    "FRAGMENTS",
-    "AFFINITIES",
-    "ROUND_ROBIN",
-    "EXPECTED_REPLY",
-    "REFUSALS",
-    "RESPONSES",
-    "TCP_STATS",
-    "TRAFFIC",
-];
+/// Maps that are made smaller, so that many copies fit in memory. The kernel also visits every bucket of
+/// a hash map to read or empty it, which happens after each test.
+const SMALL: &str = "FLOWS HALF_OPEN UDP_FORWARD UDP_REVERSE FRAGMENTS AFFINITIES ROUND_ROBIN \
+    EXPECTED_REPLY REFUSALS RESPONSES TCP_STATS TRAFFIC ENDPOINTS PORTS PORT_TASKS INGRESS_TASKS \
+    SLOTS EJECTIONS RESOLVED ALLOWED PLAIN_OWNERS HTTP_PORTS MACS WAITING";
 
 /// Loads the object named by `SHOAL_BPF_OBJECT`, else the one in the sources, with small maps.
 ///
@@ -107,7 +97,7 @@ fn path(variable: &str, name: &str) -> PathBuf {
 fn open(variable: &str, name: &str) -> Ebpf {
     let path = path(variable, name);
     let mut loader = EbpfLoader::new();
-    for table in SMALL {
+    for table in SMALL.split(' ') {
         loader.map_max_entries(table, 1_024);
     }
     loader

@@ -116,10 +116,9 @@ impl Kernel {
         self.maps.memory(&self.contents).expect("readable")
     }
 
-    fn drops(&self) -> u64 {
-        let drops = self.memory().drops;
+    fn drops(&mut self) -> u64 {
         let real = DROP_REASONS.iter().filter(|(reason, _)| *reason != DropReason::Retried);
-        real.map(|(reason, _)| drops[&(*reason as u32)]).sum()
+        real.map(|(reason, _)| self.node.tables.dropped(*reason)).sum()
     }
 
     /// Runs a program on a packet. `None` when the kernel refuses the run.
