@@ -35,7 +35,7 @@ const ENTRANCES_OF_NODE_2: &[NoWay] = &[NoWay::At(Kind::Port, 2), NoWay::At(Kind
 
 pub(crate) struct Fault {
     pub(crate) name: &'static str,
-    /// Its description in the published table.
+    /// Its description in the printed table.
     pub(crate) what: &'static str,
     pub(crate) shape: Shape,
     pub(crate) cause: Cause,

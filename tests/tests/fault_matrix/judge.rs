@@ -30,8 +30,6 @@ pub(crate) enum NoWay {
     Everywhere(Kind),
     /// All kinds at one node.
     AllAt(u8),
-    /// All other kinds at one node.
-    AllBut(Kind, u8),
 }
 
 impl NoWay {
@@ -40,7 +38,6 @@ impl NoWay {
             Self::At(kind, node) => stream == Stream { kind, node },
             Self::Everywhere(kind) => stream.kind == kind,
             Self::AllAt(node) => stream.node == node,
-            Self::AllBut(kind, node) => stream.node == node && stream.kind != kind,
         }
     }
 }

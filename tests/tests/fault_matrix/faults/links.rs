@@ -28,12 +28,6 @@ pub(super) const ALL: &[Fault] = &[
         name: "veth-down",
         what: "The interfaces of all containers are set down",
         cause: Cause::Required("veth|interface|link"),
-        // The proxy has such an interface too.
-        no_way: &[
-            NoWay::AllBut(Kind::Port, 2),
-            NoWay::Everywhere(Kind::Db),
-            NoWay::At(Kind::Long, 1),
-        ],
         inject: veths_down,
         ..Fault::USUAL
     },

@@ -81,22 +81,12 @@ fn close_failures_are_one_outage_and_distant_ones_add_up() {
 #[test]
 fn a_stream_without_a_way_is_excused_only_while_the_fault_stands() {
     let history = History::clean().failing(UDP_2, BEGIN..END);
-    let excuses = [
-        NoWay::At(Kind::Udp, 2),
-        NoWay::Everywhere(Kind::Udp),
-        NoWay::AllAt(2),
-        NoWay::AllBut(Kind::Port, 2),
-    ];
+    let excuses = [NoWay::At(Kind::Udp, 2), NoWay::Everywhere(Kind::Udp), NoWay::AllAt(2)];
     for no_way in excuses {
         let judgement = history.judged(&[no_way]);
         assert!(judgement.is_within_limits() && judgement.was_felt);
     }
-    let others = [
-        NoWay::At(Kind::Udp, 1),
-        NoWay::Everywhere(Kind::Db),
-        NoWay::AllAt(1),
-        NoWay::AllBut(Kind::Udp, 2),
-    ];
+    let others = [NoWay::At(Kind::Udp, 1), NoWay::Everywhere(Kind::Db), NoWay::AllAt(1)];
     assert!(!history.judged(&others).is_within_limits());
 
     let history = history.failing(UDP_2, END..END + 25);
