@@ -83,11 +83,11 @@ pub(crate) fn form(world: &World) -> anyhow::Result<()> {
     for node in world.managers() {
         wait_for("a manager", PATIENCE, || world.get_at(node, "/nodes"))?;
     }
-    world.shoal_at(0, "swarm update --task-history-limit 2")?;
-    world.shoal_at(0, "http enable --ca own").map(drop)
+    world.shoal_at(0, "swarm update --task-history-limit 2").map(drop)
 }
 
 pub(crate) fn deploy(world: &World) -> anyhow::Result<()> {
+    world.shoal_at(0, "http enable --ca own")?;
     fs::create_dir(world.file("reports"))?;
     fs::write(world.file("reports/lines"), "")?;
     fs::write(world.file("password"), "0")?;
@@ -173,6 +173,8 @@ pub(crate) fn remove(world: &World) -> anyhow::Result<()> {
     crate::ledger::remove(world)?;
     remove_stack(world, "extra")?;
     remove_stack(world, "shop")?;
+    // A proxy is a task too, whose measurements stay while it runs.
+    world.command("http disable")?;
     (0..NODES).try_for_each(|node| remove_volumes(world, node, "rows"))
 }
 
