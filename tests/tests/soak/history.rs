@@ -37,8 +37,6 @@ pub(crate) enum Event {
     /// From the begin of a backup of the database to the end of its restore, or from the moment that a
     /// standby's copy is said to be of until its takeover.
     Rewound,
-    /// The database is scaled to zero on purpose.
-    Stopped,
     /// A read of the config that serves as a register. It begins with the value 0.
     Read {
         version: u64,

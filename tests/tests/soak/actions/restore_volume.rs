@@ -17,7 +17,6 @@ pub(super) fn run(world: &World, _: &mut Dice) -> anyhow::Result<()> {
 pub(super) fn rewind(world: &World, begin: Millis, restore: &str) -> anyhow::Result<()> {
     let home = world.home()?;
     world.harming(&[Harm::Database], || {
-        let stopped = world.history.now();
         world.insist("service scale -d db=0")?;
         until("the database to stop", || {
             let running = world.get_at(home, "/containers/json")?;
@@ -27,7 +26,6 @@ pub(super) fn rewind(world: &World, begin: Millis, restore: &str) -> anyhow::Res
         })?;
         world.insist(restore)?;
         world.history.since(begin, Event::Rewound);
-        world.history.since(stopped, Event::Stopped);
         world.insist("service scale -d db=1").map(drop)
     })?;
     remove_volumes(world, home, "rows.replaced")

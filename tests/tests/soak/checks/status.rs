@@ -17,16 +17,10 @@ pub(super) fn check(history: &[Entry]) -> Vec<Violation> {
     let mut dead: BTreeMap<usize, &Entry> = BTreeMap::new();
     // For each client whose requests fail, the first status since then that had no finding.
     let mut failing: BTreeMap<(Path, usize), Option<Millis>> = BTreeMap::new();
-    let mut stopped_until: Millis = 0;
     for entry in history {
         match &entry.event {
             Event::Harm(Harm::Host(node)) => {
                 dead.insert(*node, entry);
-            }
-            Event::Stopped => stopped_until = entry.end,
-            // A service that is to have no tasks is well without them, however long a restore takes.
-            Event::Request { path: Path::Database, node, .. } if entry.begin < stopped_until => {
-                failing.remove(&(Path::Database, *node));
             }
             Event::Request { path: Path::Closed | Path::Command | Path::Api, .. } => {}
             Event::Request { path, node, error: None } => {
@@ -74,16 +68,4 @@ fn a_dead_host_and_a_lasting_outage_need_a_finding() {
     };
     assert_eq!(check(&[failed(0), status(1, 0), status(20, 1), failed(40)]).len(), 0);
     assert_eq!(check(&[failed(0), status(1, 0), status(20, 0), failed(40)]).len(), 1);
-}
-
-#[test]
-fn a_stopped_database_excuses_only_its_own_requests_and_only_meanwhile() {
-    let found = |path: Path, stopped_until: u64| {
-        let failed = |at| entry(at, at, Event::Request { path, node: 0, error: Some("".into()) });
-        let well = entry(11, 11, Event::Status(Vec::new()));
-        check(&[entry(0, stopped_until, Event::Stopped), failed(10), well, failed(50)]).len()
-    };
-    assert_eq!(found(Path::Database, 60), 0);
-    assert_eq!(found(Path::Database, 5), 1);
-    assert_eq!(found(Path::Route, 60), 1);
 }
