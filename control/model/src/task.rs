@@ -112,8 +112,14 @@ pub struct TaskStatus {
 impl TaskStatus {
     /// A status without a message, an error or a container.
     pub fn new(state: TaskState, since: Timestamp) -> TaskStatus {
-        let (message, err) = (String::new(), String::new());
-        TaskStatus { state, since, message, err, cause: None, container: None }
+        TaskStatus {
+            state,
+            since,
+            message: String::new(),
+            err: String::new(),
+            cause: None,
+            container: None,
+        }
     }
 }
 

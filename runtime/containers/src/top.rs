@@ -161,7 +161,8 @@ fn without_ps(pids: &[i32]) -> Top {
     let rows = pids.iter().filter_map(|pid| {
         // A process that has ended meanwhile is left out.
         let process = Process::new(*pid).ok()?;
-        let (stat, uid) = (process.stat().ok()?, process.uid().ok()?.to_string());
+        let stat = process.stat().ok()?;
+        let uid = process.uid().ok()?.to_string();
         let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let command = String::from_utf8_lossy(&command).trim_end_matches('\0').replace('\0', " ");
         let age = uptime.saturating_sub(stat.starttime / ticks_per_second());

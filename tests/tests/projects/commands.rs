@@ -16,7 +16,8 @@ pub(crate) fn compare(hosts: &Hosts) -> anyhow::Result<()> {
         let ours = transcript(hosts, Side::Outside);
         (control.join().expect("it does not panic"), ours)
     });
-    let (control, ours) = (control?, ours?);
+    let control = control?;
+    let ours = ours?;
     ensure!(control.contains("=> 0 in hunter2"), "the control fails:\n{control}");
     let differing = control.lines().zip(ours.lines()).filter(|(control, ours)| control != ours);
     let differing = differing.map(|(control, ours)| format!("Compose: {control}\nShoal:   {ours}"));

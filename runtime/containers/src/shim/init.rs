@@ -128,6 +128,7 @@ pub(super) fn rename(name: &CStr, args: &[String]) {
 /// Address range of this process's arguments.
 fn arguments() -> Option<(usize, usize)> {
     let stat = Stat::from_file("/proc/self/stat").ok()?;
-    let (start, end) = (stat.arg_start?.try_into().ok()?, stat.arg_end?.try_into().ok()?);
+    let start = usize::try_from(stat.arg_start?).ok()?;
+    let end = usize::try_from(stat.arg_end?).ok()?;
     (start > 0 && start < end).then_some((start, end))
 }
