@@ -131,11 +131,12 @@ fn a_client_with_affinity_keeps_its_backend_until_its_time_is_over() {
         let choices = 1 + start.elapsed().as_secs() as usize;
         assert!((1..=choices).contains(&all(cgroup).len()));
         // With 50 backends, five equal random choices in a row occur once in 300 million runs.
-        for _ in 0..5 {
+        let has_changed = (0..5).any(|_| {
             thread::sleep(Duration::from_millis(1_100));
             connect(vip);
-        }
-        assert!(all(cgroup).len() > 1);
+            all(cgroup).len() > 1
+        });
+        assert!(has_changed);
     });
 }
 
