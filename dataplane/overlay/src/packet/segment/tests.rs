@@ -7,11 +7,20 @@ use crate::packet::{
     vnet::{PLAIN_LEN, TUNNEL_LEN},
 };
 use proptest::prelude::*;
-use std::net::Ipv4Addr;
+use std::{net::Ipv4Addr, ops::Range};
 
 const PSH_ACK: u8 = 0x18;
 /// Destination of the sample packets.
 const NODE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
+
+/// A strategy for each byte would take far longer than the tested code.
+fn random_bytes(lengths: Range<usize>) -> impl Strategy<Value = Vec<u8>> {
+    lengths.prop_perturb(|length, mut random| {
+        let mut bytes = vec![0; length];
+        random.fill_bytes(&mut bytes);
+        bytes
+    })
+}
 
 fn vnet_for(p: &[u8], kind: Kind, size: usize) -> Vnet {
     let csum_offset = if kind == Kind::Tcp { 16 } else { 6 };
@@ -318,7 +327,7 @@ proptest! {
     fn split_then_merge_gives_the_same_stream(
         v4: bool,
         kind in kinds(),
-        payload in prop::collection::vec(any::<u8>(), 1..20_000),
+        payload in random_bytes(1..20_000),
         size in 600usize..1_400,
     ) {
         let p = packet(v4, kind, &payload, PSH_ACK, 0);
