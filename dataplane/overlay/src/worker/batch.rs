@@ -10,8 +10,8 @@ use shoal_paths::FRAME_HEADER;
 const MAX_SEGMENTS: usize = 64;
 /// Payload bytes of one UDP send over IPv4.
 const MAX_SEND: usize = 65_507;
-/// Bytes of a usual batch, so that the buffer need not grow.
-const CAPACITY: usize = 192 * 1024;
+/// Bytes of a usual batch, so that the buffer need not grow. Tests make thousands of small batches.
+const CAPACITY: usize = if cfg!(test) { 0 } else { 192 * 1024 };
 
 /// Datagrams with one outer header, one after the other in the buffer. All are `size` long, but the
 /// last may be shorter. One `UDP_SEGMENT` send transmits them.
