@@ -107,9 +107,6 @@ fn containers_are_made_by_the_same_requests() {
         "--gpus device=0,driver=nvidia img",
     ] {
         clients.compare(&format!("create {flags}"));
-    }
-    // `run` has the flags of `create`, and treats only these differently.
-    for flags in ["img", "--name web -i -t img:1 sh -c -t --rm", "--rm --pull never -p 80 img"] {
         clients.compare(&format!("run -d {flags}"));
     }
     clients.compare("create -i -a stdin -a STDERR img");
