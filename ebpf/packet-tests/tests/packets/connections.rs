@@ -399,14 +399,19 @@ in_both_families! {
         assert_eq!(by_other(&mut node, ACK, [8_001, 501]), first.client);
     }
     fn open_connections_of_one_client_are_not_taken_for_each_other(f) {
-        let node = node(f, 2);
+        let mut node = node(f, 2);
         // These ports differ in just the bits that a mask changes.
         for high in 128..=255_u16 {
             let client = (f.outside(9), high << 8 | 64).into();
             let syn = tcp(client, (f.outside(1), 8_080).into(), SYN, [100, 0]);
-            // A second copy would be taken for the next packet.
-            node.send(Port::Outside, &syn);
-            assert_eq!(node.watch_one().1.source, client);
+            // A second copy would be taken for the next packet, so only the last waits for one.
+            let (_, seen) = if high == 255 {
+                node.forward(Port::Outside, &syn)
+            } else {
+                node.send(Port::Outside, &syn);
+                node.watch_one()
+            };
+            assert_eq!(seen.source, client);
         }
     }
     fn one_port_reaches_a_task_through_many_addresses_and_avoids_closed_sockets(f) {
