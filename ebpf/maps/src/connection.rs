@@ -110,8 +110,8 @@ pub enum ConnectionState {
 /// Every state with its name and its idle timeout in seconds. The timeouts are Linux's
 /// (`net/netfilter/nf_conntrack_proto_tcp.c`, `nf_conntrack_proto_udp.c`), with these exceptions:
 ///
-/// - `time_wait` lasts as long as TCP's own (`TCP_TIMEWAIT_LEN`), since a container's port towards
-///   its peer is in use until then.
+/// - `time_wait` outlasts TCP's own (`TCP_TIMEWAIT_LEN`), since a port is in use until then. The
+///   kernel's timer is up to an eighth late, and a flow's time up to a second early.
 /// - `fin_wait` and `close_wait` last four minutes (RFC 5382, REQ-5). Only one side has ended, and
 ///   may wait for the other's answer. The host would reset a connection whose entry is gone.
 /// - `udp` lasts two minutes (RFC 4787, REQ-5). It applies to pings, too (RFC 5508, REQ-1).
@@ -122,7 +122,7 @@ pub const CONNECTION_STATES: [(ConnectionState, &str, u32); 10] = [
     (ConnectionState::FinWait, "fin_wait", 240),
     (ConnectionState::CloseWait, "close_wait", 240),
     (ConnectionState::LastAck, "last_ack", 30),
-    (ConnectionState::TimeWait, "time_wait", 60),
+    (ConnectionState::TimeWait, "time_wait", 70),
     (ConnectionState::Close, "close", 10),
     (ConnectionState::Udp, "udp", 120),
     (ConnectionState::UdpStream, "udp_stream", 120),
@@ -187,6 +187,13 @@ mod tests {
             let (_, name, timeout) = CONNECTION_STATES[state as usize];
             assert!(timeout >= least, "{name}");
         }
+    }
+
+    #[test]
+    fn a_closed_connection_keeps_its_port_until_the_peer_has_left_time_wait() {
+        const KERNEL: u32 = 60;
+        let (.., timeout) = CONNECTION_STATES[S::TimeWait as usize];
+        assert!(timeout > KERNEL + KERNEL.div_ceil(8) + 1);
     }
 
     #[test]
