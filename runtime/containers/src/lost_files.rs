@@ -56,6 +56,8 @@ pub(crate) fn restore(dirs: &Dirs, id: &str) -> Result<(), RuntimeError> {
     let Some(shim) = possible_shim(dirs)? else { return Ok(()) };
     let stream = match connect(dirs, shim) {
         Ok(stream) => stream,
+        // The shim has just answered another request, and closed the deleted socket.
+        Err(_) if !are_missing(dirs) => return Ok(()),
         Err(error) if shim_without_lock(dirs)?.is_none() => {
             tracing::debug!(container = id, %error, "no shim can restore a container's files");
             return Ok(());

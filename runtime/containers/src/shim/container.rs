@@ -158,10 +158,14 @@ pub(super) fn delete(config: &ShimConfig, cgroups: &Hierarchies) {
     }
 }
 
-/// Creates a listening socket and replaces an older one at the same path.
+/// Creates a listening socket and replaces an older one at the same path. It listens before it gets
+/// its name, since a refused connection means that the shim has ended.
 pub(super) fn listen(path: &Path) -> io::Result<UnixListener> {
-    unless_missing(fs::remove_file(path))?;
-    UnixListener::bind(path)
+    let new = path.with_extension("new");
+    unless_missing(fs::remove_file(&new))?;
+    let listener = UnixListener::bind(&new)?;
+    fs::rename(new, path)?;
+    Ok(listener)
 }
 
 /// Creates a pipe that the container's user may open again through `/dev/stdout` and similar paths.
