@@ -81,6 +81,8 @@ impl Net {
             run(&format!("ip -n {name} addr add {}/64 dev eth0 nodad", Net::underlay6(i)));
             run(&format!("ip -n {name} link set eth0 up"));
             run(&format!("ip -n {name} link set lo up"));
+            // Else TCP makes smaller GSO packets on a slower machine, and tests count them.
+            run(&format!("ip netns exec {name} sysctl -qw net.ipv4.tcp_tso_rtt_log=31"));
         }
         net
     }
