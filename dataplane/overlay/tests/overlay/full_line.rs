@@ -2,6 +2,7 @@
 
 use crate::support::{Net, Node, eventually, spawn_in, transfer};
 use shoal_overlay::{Engine, Peer};
+use shoal_test_support::wait_for;
 use socket2::SockRef;
 use std::{
     io::{Read as _, Write as _},
@@ -20,6 +21,8 @@ const PORT: u16 = 51_820;
 const RATE: f64 = 1e6;
 const DELAY: Duration = Duration::from_millis(20);
 const BUFFER: Duration = Duration::from_millis(500);
+/// So long without traffic ends a pause of shaping, which otherwise lasts for up to two minutes.
+const SILENCE: Duration = Duration::from_secs(2);
 /// Bytes of the IP and UDP headers.
 const HEADERS: usize = 28;
 /// Values of the TOS byte.
@@ -123,26 +126,40 @@ fn is_ahead(first: &Transfer, second: &Transfer, multiple: usize) -> bool {
     second > 0 && first > second * multiple
 }
 
+/// Fills the line and waits for each class to get its share. False if shaping pauses before that, as it
+/// does after a stall of the machine.
+fn is_divided(nodes: &[Node; 2]) -> bool {
+    let [home, cloud] = nodes;
+    let shaped_load = || home.status_of(cloud).load.filter(|load| load.is_shaped);
+    let gets_ahead = |what: &str, first: &Transfer, second: &Transfer, multiple: usize| {
+        wait_for(what, || {
+            let is_ahead = is_ahead(first, second, multiple);
+            let Some(load) = shaped_load() else { return Some(false) };
+            let is_measured = load.rate.is_some_and(|rate| (0.8..1.2).contains(&(rate / RATE)))
+                && load.round_trip >= Some(2 * DELAY);
+            (is_ahead && is_measured).then_some(true)
+        })
+    };
+    let bulk = Transfer::start(nodes, BULK);
+    let ordinary = Transfer::start(nodes, ORDINARY);
+    eventually("the line to be shaped", || shaped_load().is_some());
+    gets_ahead("bulk to yield", &ordinary, &bulk, 8)
+        && gets_ahead("control to go first", &Transfer::start(nodes, CONTROL), &ordinary, 2)
+}
+
 #[test]
 fn a_full_line_is_measured_and_divided_by_class() {
     let net = Net::new(3);
     let nodes = [Node::start(&net, 0), Node::start(&net, 1)];
     let _line = Line::between(&net, &nodes);
     let [home, cloud] = &nodes;
-    let bulk = Transfer::start(&nodes, BULK);
-    let ordinary = Transfer::start(&nodes, ORDINARY);
-    let is_measured = || {
-        home.status_of(cloud).load.is_some_and(|load| {
-            load.is_shaped
-                && load.rate.is_some_and(|rate| (0.8..1.2).contains(&(rate / RATE)))
-                && load.round_trip >= Some(2 * DELAY)
-        })
-    };
-    eventually("the line's rate", is_measured);
-    eventually("bulk to yield", || is_ahead(&ordinary, &bulk, 8) && is_measured());
-    let control = Transfer::start(&nodes, CONTROL);
-    eventually("control to go first", || is_ahead(&control, &ordinary, 2) && is_measured());
-    drop([control, ordinary]);
+    eventually("the line to stay shaped", || {
+        let is_divided = is_divided(&nodes);
+        if !is_divided {
+            thread::sleep(SILENCE);
+        }
+        is_divided
+    });
     // The queue changes no byte.
     transfer(home, cloud, cloud.overlay6(), 500_000);
     assert_eq!([cloud.drops("malformed"), cloud.drops("not_authentic")], [0; 2]);
