@@ -2,9 +2,9 @@
 use super::world::{NODES, Place, World};
 use crate::Spec as _;
 use shoal_decisions::{
-    allocate, anonymous, backups, calls, dangers, deletion, needs, orchestrate,
+    anonymous, backups, calls, dangers, deletion, needs,
     protection::{self, Omission},
-    schedule, volume_copies,
+    volume_copies,
 };
 use shoal_model::{
     Change, Object, RegistryAuth, Service, Task, TaskState,
@@ -129,9 +129,16 @@ impl World {
     fn decide(&mut self) {
         let version = self.state.version;
         let mut ids = (0..).map(|number| format!("t{version}-{number}"));
-        self.apply_any(orchestrate(&self.state, self.now(), &mut || ids.next().unwrap()));
-        self.apply_any(allocate(&self.state, self.now()));
-        self.apply_any(schedule(&self.state, self.now()));
+        let mut new_id = || ids.next().unwrap();
+        let now = self.now();
+        let changes = self.orchestrator.orchestrate(&self.state, now, &mut new_id);
+        self.apply_any(changes);
+        let now = self.now();
+        let changes = self.allocator.allocate(&self.state, now);
+        self.apply_any(changes);
+        let now = self.now();
+        let changes = self.scheduler.schedule(&self.state, now);
+        self.apply_any(changes);
     }
 
     fn apply_any(&mut self, changes: Vec<Change>) {

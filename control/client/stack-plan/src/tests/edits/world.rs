@@ -2,6 +2,7 @@
 use crate::{Cluster, LiveService, Plan, Request, Step};
 use shoal_bind_mounts::{Claim, NodeId, NodeSurvey, ServiceSurvey, Survey};
 use shoal_decisions::{
+    Allocator, Orchestrator, Scheduler,
     conversion::{self, ConvertError},
     dangers, usage,
 };
@@ -36,6 +37,9 @@ pub(super) struct Stored {
 #[derive(Default)]
 pub(super) struct World {
     pub(super) state: State,
+    pub(super) orchestrator: Orchestrator,
+    pub(super) allocator: Allocator,
+    pub(super) scheduler: Scheduler,
     pub(super) disks: BTreeMap<Place, Stored>,
     /// Project files by their image's id.
     pub(super) images: BTreeMap<String, Tree>,
