@@ -58,6 +58,8 @@ pub(crate) fn simulate(seed: u64, print: bool) -> Outcome {
         site.disturb();
         site.lead();
         site.run_hosts();
+        // The last copy may be gone only until the next command restores it.
+        site.check_protection();
         site.operate();
         site.do_routine();
         site.check_protection();
