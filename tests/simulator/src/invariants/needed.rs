@@ -41,7 +41,7 @@ pub(super) fn check_assignment(state: &State, node: &str, assignment: &NodeAssig
             return Err(format!("{node} gets {}, and has nothing to do with it", service.name));
         }
     }
-    let subnets: Vec<_> = joined.iter().filter_map(|id| state.networks.get(*id)).collect();
+    let subnets: Vec<_> = joined.iter().filter_map(|id| state.network_of_tasks(id)).collect();
     let is_joined = |ip: Ipv4Addr| subnets.iter().any(|n| n.subnet.contains(ip));
     for peer in &table.peers {
         let shared =
