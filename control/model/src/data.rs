@@ -12,6 +12,7 @@ mod anonymous;
 mod conversion;
 pub mod project_files;
 mod rules;
+mod storage;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ pub use anonymous::{
 };
 pub use conversion::{CONVERSIONS, Conversion, ConversionStep, ConvertRequest, Converted};
 pub use rules::{CopyPlace, Danger, DangerKind, Deletion, DeletionRequest, Kept};
+pub use storage::StorageKind;
 
 use crate::{
     binds,

@@ -9,8 +9,11 @@ use crate::{
     survey::Nodes,
 };
 use shoal_files::PathKind;
-use shoal_labels::{DISPOSABLE, FIRST_NODE, PLACEMENT_GROUP, PLACEMENT_HOME, is_on};
-use shoal_model::docker::{self, MountType};
+use shoal_labels::{FIRST_NODE, PLACEMENT_GROUP, PLACEMENT_HOME};
+use shoal_model::{
+    data::{DataId, StorageKind},
+    docker,
+};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The node of each service that belongs to a group.
@@ -219,28 +222,26 @@ fn connect<'a, 's>(links: Vec<Group<'a, 's>>) -> Vec<Group<'a, 's>> {
 
 /// The name of a volume whose content is on one node, and is the same for all replicas.
 pub(crate) fn local_volume(mount: &docker::Mount) -> Option<&str> {
-    let options = mount.volume_options.as_ref();
-    let driver = options.and_then(|options| options.driver_config.as_ref());
-    let is_plain = bound_directory(mount).is_some()
-        || driver.is_none_or(|driver| {
-            driver.name.as_deref().is_none_or(|name| ["", "local"].contains(&name))
-                && driver.options.as_ref().is_none_or(|options| options.is_empty())
-        });
-    let is_local = mount.typ == Some(MountType::VOLUME) && is_plain && !is_disposable(mount);
-    mount.source.as_deref().filter(|name| is_local && !name.is_empty() && !name.contains("{{"))
+    match StorageKind::of(mount) {
+        StorageKind::Volume | StorageKind::BoundVolume(_) => {
+            mount.source.as_deref().filter(|name| !DataId::parse(name).is_template())
+        }
+        StorageKind::Device
+        | StorageKind::FileServer
+        | StorageKind::Plugin
+        | StorageKind::Disposable
+        | StorageKind::Anonymous
+        | StorageKind::HostPath
+        | StorageKind::Transient => None,
+    }
 }
 
-/// The host directory of a named volume that has the options `o: bind` and `device`.
+/// The host directory that a named volume is bound to.
 pub(crate) fn bound_directory(mount: &docker::Mount) -> Option<&str> {
-    let options = mount.volume_options.as_ref()?.driver_config.as_ref()?.options.as_ref()?;
-    let is_bind = options.get("o")?.split(',').any(|option| ["bind", "rbind"].contains(&option));
-    options.get("device").map(String::as_str).filter(|device| is_bind && device.starts_with('/'))
+    let StorageKind::BoundVolume(directory) = StorageKind::of(mount) else { return None };
+    Some(directory)
 }
 
-/// Whether a volume is labelled as disposable, or lives in memory.
 pub(crate) fn is_disposable(mount: &docker::Mount) -> bool {
-    let Some(options) = &mount.volume_options else { return false };
-    let kind =
-        options.driver_config.as_ref().and_then(|driver| driver.options.as_ref()?.get("type"));
-    is_on(&options.labels, DISPOSABLE) || kind.is_some_and(|kind| kind == "tmpfs")
+    StorageKind::of(mount) == StorageKind::Disposable
 }

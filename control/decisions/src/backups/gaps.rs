@@ -9,13 +9,13 @@ use crate::{
     volumes::{conversion::suggested_name, owned_by_slot},
 };
 use shoal_common::clean_path;
-use shoal_labels::{BACKUP, BACKUP_EXCLUDE, DISPOSABLE};
+use shoal_labels::{BACKUP, BACKUP_EXCLUDE};
 use shoal_model::{
     Fault, Finding, Node, Service, Severity, State, Task, TaskState,
     backups::{MAX_ANONYMOUS_PATH, MAX_ANONYMOUS_VOLUMES, is_named, volume_and_service},
     binds::{bind_source, is_system_path, is_within, mounts_of},
-    data::{AnonymousOwner, DataId},
-    docker::{Mount, MountType},
+    data::{AnonymousOwner, DataId, StorageKind},
+    docker::Mount,
 };
 use std::collections::BTreeMap;
 
@@ -51,12 +51,7 @@ pub(super) fn holds_data(mount: &&Mount) -> bool {
         let is_interface = INTERFACES.iter().any(|tree| is_within(&path, tree));
         return !(path.ends_with(".sock") || is_interface && is_system_path(&path));
     }
-    let options = mount.volume_options.as_ref();
-    let is_disposable = options.is_some_and(|it| shoal_labels::is_on(&it.labels, DISPOSABLE));
-    let kind = options.and_then(|it| it.driver_config.as_ref()?.options.as_ref()?.get("type"));
-    !matches!(mount.typ, Some(MountType::TMPFS | MountType::IMAGE))
-        && !is_disposable
-        && kind.is_none_or(|kind| kind != "tmpfs")
+    StorageKind::of(mount).holds_data()
 }
 
 fn data_mounts(service: &Service) -> impl Iterator<Item = &Mount> {

@@ -2,7 +2,11 @@
 use super::{host_paths, one_copy};
 use crate::constraints::Constraint;
 use shoal_labels::VolumeCopies;
-use shoal_model::{DISPOSABLE_LABEL, Mode, Service, State, Task, binds, data::DataId, docker};
+use shoal_model::{
+    Mode, Service, State, Task, binds,
+    data::{DataId, StorageKind},
+    docker,
+};
 use shoal_template::{Context, expand};
 use std::collections::BTreeMap;
 
@@ -35,48 +39,22 @@ impl Mounted {
 }
 
 fn local_mounts(template: &docker::TaskSpec) -> impl Iterator<Item = &docker::Mount> {
-    let mounts = template.container_spec.iter().flat_map(|c| c.mounts.iter().flatten());
-    mounts.filter(|mount| {
-        let driver = driver(mount).and_then(|d| d.name.as_deref()).unwrap_or_default();
-        // Earlier versions stored a mount without a type as a volume.
-        mount.typ.is_none_or(|typ| typ == docker::MountType::VOLUME)
-            && ["", "local"].contains(&driver)
-            && mount.source.as_deref().is_some_and(|name| !name.is_empty())
+    binds::mounts_of(template).iter().filter(|mount| match StorageKind::of(mount) {
+        StorageKind::Volume | StorageKind::BoundVolume(_) | StorageKind::Device => true,
+        StorageKind::FileServer | StorageKind::Disposable => {
+            mount.source.as_deref().is_some_and(|name| !name.is_empty())
+        }
+        StorageKind::Plugin
+        | StorageKind::Anonymous
+        | StorageKind::HostPath
+        | StorageKind::Transient => false,
     })
-}
-
-fn driver(mount: &docker::Mount) -> Option<&docker::MountVolumeOptionsDriverConfig> {
-    mount.volume_options.as_ref()?.driver_config.as_ref()
-}
-
-fn is_exempt(mount: &docker::Mount) -> bool {
-    is_disposable(mount) || is_on_server(mount)
-}
-
-pub(super) fn is_disposable(mount: &docker::Mount) -> bool {
-    let options = mount.volume_options.as_ref();
-    options.is_some_and(|options| shoal_labels::is_on(&options.labels, DISPOSABLE_LABEL))
-        || file_system(mount) == Some("tmpfs")
-}
-
-/// Whether other nodes can mount the same files.
-pub(super) fn is_remote(mount: &docker::Mount) -> bool {
-    let name = driver(mount).and_then(|driver| driver.name.as_deref()).unwrap_or_default();
-    is_on_server(mount) || !["", "local"].contains(&name)
-}
-
-fn file_system(mount: &docker::Mount) -> Option<&str> {
-    driver(mount)?.options.as_ref()?.get("type").map(String::as_str)
-}
-
-fn is_on_server(mount: &docker::Mount) -> bool {
-    matches!(file_system(mount), Some("nfs" | "nfs4" | "cifs" | "smb3"))
 }
 
 /// Whether tasks of this template write a volume that other nodes can mount as well.
 pub(crate) fn writes_remote_storage(template: &docker::TaskSpec) -> bool {
     let mut written = binds::mounts_of(template).iter().filter(|it| it.read_only != Some(true));
-    written.any(is_remote)
+    written.any(|mount| StorageKind::of(mount).is_shared())
 }
 
 /// Whether tasks of this template mount a named local volume.
@@ -133,7 +111,8 @@ fn all(service: &Service, template: &docker::TaskSpec, slot: u64) -> BTreeMap<Da
         let volume = volumes.entry(DataId::from(name)).or_default();
         volume.writable |= mount.read_only != Some(true);
         volume.per_slot |= per_slot;
-        volume.exempt |= is_exempt(mount);
+        let kind = StorageKind::of(mount);
+        volume.exempt |= kind.is_shared() || !kind.holds_data();
         volume.together |= binds::seed_of(mount).is_some();
     }
     if !volumes.is_empty() {

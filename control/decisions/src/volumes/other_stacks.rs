@@ -1,6 +1,6 @@
 //! A second stack must not start the same program on a stack's data, unless that is asked for.
 use super::{
-    Constraints, mounts,
+    Constraints,
     programs::Program,
     templates,
     usage::{self, StackMount, StackUse, Usage},
@@ -9,7 +9,7 @@ use crate::diagnosis::finding;
 use shoal_model::{
     Fault, Finding, RecordError, Service, Severity, State, TaskState,
     binds::is_system_path,
-    data::{Danger, DangerKind, DataId},
+    data::{Danger, DangerKind, DataId, StorageKind},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -135,7 +135,7 @@ impl<'a> OtherStacks<'a> {
     /// Services that are pinned to different nodes each have their own copy of a local volume.
     fn can_meet(&self, wanted: &StackMount<'_>, other: &Service) -> bool {
         let both = [wanted.service, other].map(Constraints::of);
-        mounts::is_remote(wanted.mount)
+        StorageKind::of(wanted.mount).is_shared()
             || self.state.nodes.values().any(|node| both.iter().all(|one| one.admit(node)))
     }
 
@@ -150,7 +150,7 @@ impl<'a> OtherStacks<'a> {
 
 fn is_guarded(mount: &StackMount<'_>) -> bool {
     !mount.is_external()
-        && !mounts::is_disposable(mount.mount)
+        && StorageKind::of(mount.mount).holds_data()
         && !mount.data.host_path().is_some_and(is_system_path)
 }
 
@@ -196,7 +196,7 @@ fn meet(state: &State, one: &StackMount<'_>, other: &StackMount<'_>) -> bool {
         }))
     });
     let both_run = !ours.is_empty() && !theirs.is_empty();
-    both_run && (mounts::is_remote(one.mount) || !ours.is_disjoint(&theirs))
+    both_run && (StorageKind::of(one.mount).is_shared() || !ours.is_disjoint(&theirs))
 }
 
 fn second_writer(second: &StackMount<'_>, first: &StackMount<'_>) -> Finding {

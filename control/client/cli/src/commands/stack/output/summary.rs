@@ -18,6 +18,7 @@ use serde_json::Value;
 use shoal_labels::{HTTP_HOST, TRAEFIK_ENABLE, parse_traefik_flag};
 use shoal_model::{
     api::{HostConflict, HostConflicts},
+    data::StorageKind,
     docker::Mount,
     gojson,
 };
@@ -144,11 +145,8 @@ impl Deployed {
 }
 
 fn used_data(service: &str, mount: &Value, slot: u64) -> Option<UsedData> {
-    let driver = at(mount, "/VolumeOptions/DriverConfig/Name");
-    let file_system = at(mount, "/VolumeOptions/DriverConfig/Options/type");
-    let is_remote =
-        !["", "local"].contains(&driver) || ["nfs", "nfs4", "cifs", "smb3"].contains(&file_system);
     let mount: Mount = gojson::from_value(mount).ok()?;
+    let is_remote = StorageKind::of(&mount).is_shared();
     Some(UsedData { name: slots::data_of(service, &mount, slot)?.into(), is_remote })
 }
 
