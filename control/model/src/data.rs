@@ -10,6 +10,7 @@
 //! | writable project files | `shop_project-path.data` |
 mod anonymous;
 mod conversion;
+mod naming;
 pub mod project_files;
 mod rules;
 mod storage;
@@ -20,6 +21,7 @@ pub use anonymous::{
     AnonymousOwner, FORMER_OWNERS, FormerOwner, LAST_SLOTS, SlotNodes, anonymous_name,
 };
 pub use conversion::{CONVERSIONS, Conversion, ConversionStep, ConvertRequest, Converted};
+pub use naming::Naming;
 pub use rules::{CopyPlace, Danger, DangerKind, Deletion, DeletionRequest, Kept};
 pub use storage::StorageKind;
 

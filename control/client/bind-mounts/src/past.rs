@@ -7,7 +7,7 @@ use shoal_files::ROOT;
 use shoal_model::{
     Timestamp,
     binds::{FilesImage, is_system_path},
-    data::{Conversion, DataId, project_files},
+    data::{Conversion, DataId, Naming, project_files},
     docker::{self, MountType},
     stacks::MountRecord,
 };
@@ -185,12 +185,8 @@ pub(crate) fn records_of<'m>(
 
 /// The first slot stands for all. Data that is named after a task or node is not followed.
 pub(crate) fn data_of(service: &str, mount: &docker::Mount) -> Option<DataId> {
-    let mut data = DataId::of_mount(mount)?;
-    if data.as_str().contains("{{") {
-        let name = data.replace("{{ ", "{{").replace(" }}", "}}");
-        data = name.replace("{{.Service.Name}}", service).replace("{{.Task.Slot}}", "1").into();
-    }
-    (!data.as_str().contains("{{") && !data.host_path().is_some_and(is_system_path)).then_some(data)
+    let data = Naming::by_service_name(DataId::of_mount(mount)?, service, 1).data()?;
+    if data.host_path().is_some_and(is_system_path) { None } else { Some(data) }
 }
 
 /// Whether only a template leads to this data, in a way that [`data_of`] does not follow.

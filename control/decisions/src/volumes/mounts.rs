@@ -4,10 +4,9 @@ use crate::constraints::Constraint;
 use shoal_labels::VolumeCopies;
 use shoal_model::{
     Mode, Service, State, Task, binds,
-    data::{DataId, StorageKind},
+    data::{DataId, Naming, StorageKind},
     docker,
 };
-use shoal_template::{Context, expand};
 use std::collections::BTreeMap;
 
 /// A named volume of the driver `local`, or a host path.
@@ -77,38 +76,15 @@ pub(super) fn on_every_node(service: &Service) -> Vec<DataId> {
 /// The volumes of a slot by name, with templates expanded. Names that depend on the task or its
 /// node are left out: no other task will look for them elsewhere.
 fn all(service: &Service, template: &docker::TaskSpec, slot: u64) -> BTreeMap<DataId, Mounted> {
-    let expanded = |source: &str, slot: u64, anything: &str| {
-        let context = Context {
-            service_id: service.id.clone(),
-            service_name: service.name().to_owned(),
-            service_labels: service.spec.labels.clone().into_iter().flatten().collect(),
-            node_id: anything.to_owned(),
-            node_hostname: anything.to_owned(),
-            node_os: anything.to_owned(),
-            node_architecture: anything.to_owned(),
-            task_id: anything.to_owned(),
-            task_name: anything.to_owned(),
-            // A task without a slot has its node's id there.
-            task_slot: if slot == 0 { anything.to_owned() } else { slot.to_string() },
-            log: None,
-        };
-        expand("a volume", source, &context).ok()
-    };
     let mut volumes: BTreeMap<DataId, Mounted> = BTreeMap::new();
     for mount in local_mounts(template) {
-        let source = mount.source.as_deref().unwrap_or_default();
-        let (name, per_slot) = if source.contains("{{") {
-            let name = expanded(source, slot, "a");
-            let Some(name) = name.filter(|a| expanded(source, slot, "b").as_ref() == Some(a))
-            else {
-                continue;
-            };
-            let per_slot = expanded(source, slot + 1, "a").as_ref() != Some(&name);
-            (name, per_slot)
-        } else {
-            (source.to_owned(), false)
+        let Some(written) = DataId::of_mount(mount) else { continue };
+        let (data, per_slot) = match Naming::of(written, service, slot) {
+            Naming::Common(data) => (data, false),
+            Naming::OfSlot(data) => (data, true),
+            Naming::Open => continue,
         };
-        let volume = volumes.entry(DataId::from(name)).or_default();
+        let volume = volumes.entry(data).or_default();
         volume.writable |= mount.read_only != Some(true);
         volume.per_slot |= per_slot;
         let kind = StorageKind::of(mount);

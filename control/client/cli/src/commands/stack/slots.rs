@@ -9,29 +9,14 @@ use crate::{
 use shoal_bind_mounts::{Survey, SurveyRequest};
 use shoal_model::{
     Mode,
-    data::DataId,
-    docker::{Mount, ServiceSpec},
+    data::{DataId, Naming},
+    docker::ServiceSpec,
 };
 use shoal_stack_plan::{Plan, Spec as _};
-use shoal_template::{Context, expand};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Slots of one service that get rows.
 const MAX_SLOTS: u64 = 100;
-
-/// What a slot's task mounts. `None` for a mount without a name, or with an invalid template.
-pub(super) fn data_of(service: &str, mount: &Mount, slot: u64) -> Option<DataId> {
-    let data = DataId::of_mount(mount)?;
-    if !data.as_str().contains("{{") {
-        return Some(data);
-    }
-    let context = Context {
-        service_name: service.to_owned(),
-        task_slot: slot.to_string(),
-        ..Context::default()
-    };
-    expand("a mount", data.as_str(), &context).ok().map(DataId::from)
-}
 
 /// The rows for the second and later slots. Call it before the deployment creates their volumes.
 pub(super) async fn further_rows(
@@ -70,20 +55,15 @@ pub(super) async fn further_rows(
 fn further_volumes(spec: &ServiceSpec) -> Vec<String> {
     let Mode::Replicated { replicas } = Mode::of(spec) else { return Vec::new() };
     let mut volumes = Vec::new();
-    for mount in spec.mounts() {
-        let first = data_of(spec.name(), mount, 1);
-        // Such a name also depends on the node or the task, so the plan does not follow it.
-        let is_elusive = mount.source.iter().any(|source| {
-            [".Node.", ".Task.ID", ".Task.Name", ".Service.ID", ".Service.Labels"]
-                .iter()
-                .any(|field| source.contains(field))
-        });
-        if is_elusive || first.as_ref().is_none_or(|data| data.host_path().is_some()) {
-            continue;
+    for written in spec.mounts().iter().filter_map(DataId::of_mount) {
+        for slot in 2..=replicas.min(MAX_SLOTS) {
+            if let Naming::OfSlot(data) =
+                Naming::by_service_name(written.clone(), spec.name(), slot)
+                && data.host_path().is_none()
+            {
+                volumes.push(data.into());
+            }
         }
-        let later =
-            (2..=replicas.min(MAX_SLOTS)).filter_map(|slot| data_of(spec.name(), mount, slot));
-        volumes.extend(later.filter(|data| Some(data) != first.as_ref()).map(String::from));
     }
     volumes
 }

@@ -8,7 +8,7 @@ use crate::{
     client::Client,
     commands::{
         published,
-        stack::{label, labelled, slots},
+        stack::{label, labelled},
     },
     error::{CliError, CliResult},
     table::Table,
@@ -18,7 +18,7 @@ use serde_json::Value;
 use shoal_labels::{HTTP_HOST, TRAEFIK_ENABLE, parse_traefik_flag};
 use shoal_model::{
     api::{HostConflict, HostConflicts},
-    data::StorageKind,
+    data::{DataId, Naming, StorageKind},
     docker::Mount,
     gojson,
 };
@@ -147,7 +147,8 @@ impl Deployed {
 fn used_data(service: &str, mount: &Value, slot: u64) -> Option<UsedData> {
     let mount: Mount = gojson::from_value(mount).ok()?;
     let is_remote = StorageKind::of(&mount).is_shared();
-    Some(UsedData { name: slots::data_of(service, &mount, slot)?.into(), is_remote })
+    let data = Naming::by_service_name(DataId::of_mount(&mount)?, service, slot).data()?;
+    Some(UsedData { name: data.into(), is_remote })
 }
 
 /// The tasks that should run, or else the last task if it has completed.
