@@ -107,7 +107,7 @@ impl Judge<'_> {
         let services = self.state.services.values();
         let users = Vec::from_iter(services.filter(|user| mounts(self.state, user, volume)));
         let own = users.iter().find(|user| stack_in(user.spec.labels.as_ref()) == Some(stack));
-        let mut stacks = self.usages.get(volume).into_iter().flat_map(|usage| usage.stacks.keys());
+        let mut stacks = self.usages.get(volume).into_iter().flat_map(Usage::users);
         let is_down = |copy: &&VolumeCopy| {
             let node = self.state.nodes.get(&*copy.node_id);
             node.is_none_or(|node| node.status.state != NodeState::Ready)
@@ -146,8 +146,12 @@ impl Judge<'_> {
     fn release(&self, volume: &DataId) -> Result<Vec<Change>, RecordError> {
         let stack = &self.request.stack;
         usage::edit(self.state, volume, |usage| {
-            usage.stacks.remove(stack);
             usage.released.insert(stack.clone());
+            // An external volume is meant to outlast `down -v`, so it still has this stack's data.
+            if usage.stacks.get(stack).is_some_and(|used| used.is_external) {
+                return;
+            }
+            usage.stacks.remove(stack);
             for other in usage.stacks.values_mut() {
                 other.beside.remove(stack);
             }

@@ -16,9 +16,6 @@ use std::{
     ptr,
 };
 
-const REMEDY: &str = "give each stack's volume its own name in the file, or declare the volume as \
-    external if both may write it";
-
 /// Who uses each piece of data, or has used it.
 pub(super) struct OtherStacks<'a> {
     state: &'a State,
@@ -43,10 +40,9 @@ impl<'a> OtherStacks<'a> {
             }
             let program = Program::of(&wanted.spec, slots[0].mount);
             let found = slots.iter().filter_map(|mount| self.danger(mount, &program));
-            let worst = found.min_by_key(|danger| {
-                (danger.kind == DangerKind::Shared, !usage::exists(self.state, &danger.data))
-            });
-            if let Some(danger) = worst {
+            if let Some(danger) =
+                found.min_by_key(|danger| !usage::exists(self.state, &danger.data))
+            {
                 tracing::debug!(?danger, "another stack uses a service's data");
                 dangers.push(danger);
             }
@@ -86,14 +82,12 @@ impl<'a> OtherStacks<'a> {
                 && (own.is_some_and(|own| own.beside.contains(stack))
                     || theirs.is_some_and(|theirs| theirs.beside.contains(wanted.stack)))
         };
-        let mut others = Vec::from_iter(live.iter().filter(|other| {
+        let twin = live.iter().find(|other| {
             other.stack != wanted.stack
-                && other.writer().is_some()
-                && !other.is_external()
+                && runs_it(other)
                 && !is_known(other.stack)
                 && self.can_meet(wanted, other.service)
-        }));
-        others.sort_by_key(|other| !runs_it(other));
+        });
         let name = wanted.service.name();
         let found = |kind, what| Danger {
             service: name.to_owned(),
@@ -101,9 +95,9 @@ impl<'a> OtherStacks<'a> {
             nodes: BTreeSet::new(),
             kind,
             what,
-            remedy: REMEDY.to_owned(),
+            remedy: remedy(data),
         };
-        if let Some(other) = others.first().filter(|other| runs_it(other)) {
+        if let Some(other) = twin {
             let what = format!(
                 "{name} would be a second writer of {data}, on which {} runs the same program",
                 other.service.name()
@@ -111,25 +105,16 @@ impl<'a> OtherStacks<'a> {
             let stack = other.stack.to_owned();
             return Some(found(DangerKind::SameProgram { stack, is_removed: false }, what));
         }
-        let mut removed = recorded.into_iter().flatten().filter(|(stack, used)| {
-            *stack != wanted.stack && !used.is_external && ran_it(stack, used)
-        });
-        if let Some((stack, _)) = removed.next()
-            && !has_run_it
-            && self.can_reach(wanted)
-        {
-            let what = format!(
-                "{name} would write {data}, which has the data of the stack {stack} for the same program"
-            );
-            let stack = stack.clone();
-            return Some(found(DangerKind::SameProgram { stack, is_removed: true }, what));
+        if has_run_it || !self.can_reach(wanted) {
+            return None;
         }
-        let other = others.first().filter(|_| data.host_path().is_none())?;
+        let mut stacks = recorded.into_iter().flatten();
+        let (stack, _) =
+            stacks.find(|(stack, used)| *stack != wanted.stack && ran_it(stack, used))?;
         let what = format!(
-            "{name} shares the volume {data} with {}, which also writes it",
-            other.service.name()
+            "{name} would write {data}, which has the data of the stack {stack} for the same program"
         );
-        Some(found(DangerKind::Shared, what))
+        Some(found(DangerKind::SameProgram { stack: stack.clone(), is_removed: true }, what))
     }
 
     /// Services that are pinned to different nodes each have their own copy of a local volume.
@@ -148,10 +133,16 @@ impl<'a> OtherStacks<'a> {
     }
 }
 
+fn remedy(volume: &DataId) -> String {
+    format!(
+        "give each stack's volume its own name in the file; if both may write it, deploy with \
+         Shoal's client and `--share-data {}`",
+        volume.quoted()
+    )
+}
+
 fn is_guarded(mount: &StackMount<'_>) -> bool {
-    !mount.is_external()
-        && StorageKind::of(mount.mount).holds_data()
-        && !mount.data.host_path().is_some_and(is_system_path)
+    StorageKind::of(mount.mount).holds_data() && !mount.data.host_path().is_some_and(is_system_path)
 }
 
 /// Reports each service that runs the same program on a volume as an older service of another stack.
@@ -207,6 +198,7 @@ fn second_writer(second: &StackMount<'_>, first: &StackMount<'_>) -> Finding {
         first.stack
     );
     let object = format!("service {}", second.service.name());
-    let found = finding(Severity::Warning, Fault::SecondWriter, &object, what, REMEDY.to_owned());
+    let found =
+        finding(Severity::Warning, Fault::SecondWriter, &object, what, remedy(&second.data));
     Finding { since: Some(second.service.meta.created), ..found }
 }

@@ -25,7 +25,8 @@ const MAX_REMEMBERED: usize = 32;
 pub(super) struct Usage {
     /// By the stack's name.
     pub(super) stacks: BTreeMap<String, StackUse>,
-    /// The stacks that have given the volume up, although their revisions mount it.
+    /// The stacks that have given the volume up, although their revisions mount it. One that had it as
+    /// an external volume also stays among `stacks`.
     pub(super) released: BTreeSet<String>,
 }
 
@@ -185,6 +186,11 @@ pub(crate) fn record(state: &State, service: &Service, updated: Option<&Service>
 }
 
 impl Usage {
+    /// The stacks that have not given the volume up.
+    pub(super) fn users(&self) -> impl Iterator<Item = &String> {
+        self.stacks.keys().filter(|stack| !self.released.contains(*stack))
+    }
+
     fn add<'a>(&mut self, mount: &StackMount<'_>, others: impl Iterator<Item = &'a str>) {
         self.released.remove(mount.stack);
         let used = self.stacks.entry(mount.stack.to_owned()).or_default();
@@ -219,7 +225,7 @@ pub fn allow_sharing(
         let borrower = StackUse { is_external: true, ..StackUse::default() };
         usage.stacks.entry(stack.to_owned()).or_insert(borrower).has_consent = true;
     };
-    for volume in volumes.iter().filter(|volume| exists(state, volume)) {
+    for volume in volumes.iter().filter(|it| exists(state, it) || is_mounted(state, it)) {
         tracing::debug!(stack, %volume, "the operator lets a stack share a volume");
         changes.extend(edit(state, volume, consent)?);
     }
@@ -236,7 +242,7 @@ pub fn of_other_stacks(
 ) -> Result<BTreeMap<DataId, BTreeSet<String>>, RecordError> {
     let mut users: BTreeMap<DataId, BTreeSet<String>> = BTreeMap::new();
     for (volume, usage) in all(state)? {
-        users.entry(volume).or_default().extend(usage.stacks.into_keys());
+        users.entry(volume).or_default().extend(usage.users().cloned());
     }
     for (data, mounts) in mounts_by_data(state) {
         users.entry(data).or_default().extend(mounts.iter().map(|mount| mount.stack.to_owned()));
@@ -256,10 +262,22 @@ pub(super) fn exists(state: &State, volume: &str) -> bool {
         || state.volume_claims(volume).iter().any(|(_, node)| node.is_none())
 }
 
+/// Nodes do not report a volume of a file server or a plugin, so only the services show that it exists.
+fn is_mounted(state: &State, volume: &str) -> bool {
+    let templates = state.services.values().flat_map(|service| &service.spec.task_template);
+    let mut mounts = templates.flat_map(mounts_of).filter_map(DataId::of_mount);
+    mounts.any(|data| data.host_path().is_none() && data.as_str() == volume)
+}
+
 /// Removes the records of volumes that are gone.
 pub(crate) fn forget_gone(state: &State) -> Vec<Change> {
     let volumes = USAGES.all(state).into_iter().map(|(volume, _)| volume);
     let mut gone = BTreeSet::from_iter(volumes.filter(|volume| !exists(state, volume)));
+    let has_consent = |usage: Usage| usage.stacks.values().any(|used| used.has_consent);
+    gone.retain(|volume| {
+        let is_shared = USAGES.get(state, volume).is_ok_and(|usage| usage.is_some_and(has_consent));
+        !(is_shared && is_mounted(state, volume))
+    });
     if !gone.is_empty() {
         // The node of a task that is stopping may have yet to report the volume.
         for task in state.tasks.values().filter(|task| !task.status.state.is_terminal()) {

@@ -46,7 +46,7 @@ pub enum DangerKind {
         /// Whether it has no service on the data any more.
         is_removed: bool,
     },
-    /// Another stack writes the data with another program.
+    /// Another stack writes the data with another program, which is harmless. Only 0.7.0 sends this.
     Shared,
 }
 

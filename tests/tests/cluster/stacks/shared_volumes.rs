@@ -40,6 +40,12 @@ fn replicas_move_with_their_one_copy_and_another_stack_neither_writes_nor_delete
     run("c -p staging up -d --share-data uploads");
     assert!(!run("shoal status --all || true").contains("same program"));
     run("c -p staging down -v");
+    run("shoal service create -d --name copy_web -l com.docker.stack.namespace=copy \
+         --stop-signal SIGKILL --mount src=uploads,dst=/up shoal-web:1");
+    let second = advised(node, "second-writer", "service copy_web");
+    run(&format!("c -p copy up -d {}", second.command("--share-data *", &[])));
+    second.gone();
+    run("c -p copy down -v");
     assert_eq!(run(read), "cat cat cat");
     let removal = run("c -p blog down -v");
     assert_eq!(removal.matches("Deleting volume uploads on ").count(), 2, "{removal}");

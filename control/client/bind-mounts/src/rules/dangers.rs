@@ -45,9 +45,8 @@ impl Guard<'_> {
                     self.note(Weight::Detail, danger.to_string());
                     self.plan.blocked.insert(danger.service.clone(), danger.to_string());
                 }
-                DangerKind::Growth | DangerKind::Shared => {
-                    self.note(Weight::Warning, danger.to_string())
-                }
+                DangerKind::Growth => self.note(Weight::Warning, danger.to_string()),
+                DangerKind::Shared => {}
             }
         }
     }

@@ -102,8 +102,6 @@ impl Survey {
         dangers.retain(|danger| {
             let is_visible = match &danger.kind {
                 DangerKind::SameProgram { stack, .. } => sees(&format!("{stack}_service")),
-                // It names a service that the client may not see.
-                DangerKind::Shared => sees(""),
                 _ => true,
             };
             let mounts = request.services.get(&danger.service).map_or(&[][..], mounts_of);

@@ -60,28 +60,44 @@ fn container(spec: &mut docker::ServiceSpec) -> &mut docker::TaskSpecContainerSp
     template(spec).container_spec.as_mut().unwrap()
 }
 
+fn first_mount(spec: &mut docker::ServiceSpec) -> &mut docker::Mount {
+    &mut container(spec).mounts.as_mut().unwrap()[0]
+}
+
+fn as_external(spec: &mut docker::ServiceSpec) {
+    first_mount(spec).volume_options = None;
+}
+
 #[test]
-fn only_the_same_program_on_a_volume_that_is_not_external_is_a_danger() {
+fn an_external_volume_keeps_its_stack_s_data_after_down_with_volumes() {
+    let mut world = with_records();
+    world.service("blog_db", 1, &[], |spec| {
+        join(spec, "blog");
+        as_external(spec);
+    });
+    run(&mut world);
+    world.pass(10_000);
+    run(&mut world);
+    let twin = |is_removed| [DangerKind::SameProgram { stack: "blog".into(), is_removed }];
+    assert_eq!(of_staging(&world, as_external), twin(false));
+    down(&mut world, "blog_db");
+    assert_eq!(delete(&mut world, "blog"), Some(Kept::Foreign));
+    assert_eq!(of_staging(&world, as_external), twin(true));
+}
+
+#[test]
+fn only_the_same_program_that_writes_a_volume_is_a_danger() {
     let mut world = with_records();
     up(&mut world, "blog");
     let twin = |is_removed| [DangerKind::SameProgram { stack: "blog".into(), is_removed }];
     assert_eq!(of_staging(&world, |_| {}), twin(false));
     assert_eq!(of_staging(&world, |spec| shoal_model::set_replicas(spec, 0)), twin(false));
-    assert_eq!(
-        of_staging(&world, |spec| container(spec).image = Some("tool".into())),
-        [DangerKind::Shared]
-    );
-    let harmless: [fn(&mut docker::Mount); 2] =
-        [|mount| mount.volume_options = None, |mount| mount.read_only = Some(true)];
-    for edit in harmless {
-        assert_eq!(
-            of_staging(&world, |spec| edit(&mut container(spec).mounts.as_mut().unwrap()[0])),
-            []
-        );
-    }
+    assert_eq!(of_staging(&world, as_external), twin(false));
+    assert_eq!(of_staging(&world, |spec| container(spec).image = Some("tool".into())), []);
+    assert_eq!(of_staging(&world, |spec| first_mount(spec).read_only = Some(true)), []);
     let migration =
         |spec: &mut docker::ServiceSpec| container(spec).args = Some(vec!["migrate".into()]);
-    assert_eq!(of_staging(&world, migration), [DangerKind::Shared]);
+    assert_eq!(of_staging(&world, migration), []);
     let run_once = |spec: &mut docker::ServiceSpec| {
         migration(spec);
         label(spec, shoal_labels::RUN_OF, "staging_db");
@@ -110,7 +126,7 @@ fn a_stack_whose_name_begins_its_image_s_name_has_the_same_program_as_its_copy()
 /// Gives the service two replicas, and its volume this name.
 fn with_name(spec: &mut docker::ServiceSpec, name: &str) {
     shoal_model::set_replicas(spec, 2);
-    container(spec).mounts.as_mut().unwrap()[0].source = Some(name.to_owned());
+    first_mount(spec).source = Some(name.to_owned());
 }
 
 fn up_with_name(world: &mut World, stack: &str, name: &str) {
@@ -194,6 +210,22 @@ fn sharing_that_exists_continues_and_is_reported_until_it_is_allowed() {
     up(&mut world, "staging");
     down(&mut world, "staging_db");
     assert_eq!(of_staging(&world, |_| {}), []);
+}
+
+#[test]
+fn consent_to_a_volume_that_no_node_reports_lasts_while_a_service_mounts_it() {
+    let mut world = with_records();
+    world.service("blog_db", 0, &[], |spec| {
+        join(spec, "blog");
+        as_external(spec);
+    });
+    let volumes = ["rows", "other"].map(|name| name.to_owned().into()).into();
+    world.apply(usage::allow_sharing(&world.state, "staging", &volumes).unwrap());
+    world.apply(protection::plan(&world.state, &Default::default()));
+    assert!(usage::of_stack(&world.state, "rows", "staging").unwrap().has_consent);
+    assert!(usage::of_stack(&world.state, "other", "staging").is_none());
+    down(&mut world, "blog_db");
+    assert!(usage::of_stack(&world.state, "rows", "staging").is_none());
 }
 
 #[test]

@@ -57,8 +57,12 @@ impl Site {
             stack: "blog",
             directory: "/srv/blog/app",
             project: "app",
-            image: "db",
-            volume: if random.random() { Volume::Fixed } else { Volume::Own },
+            image: ["postgres:17", "gitlab/gitlab-ce:18", "blog/blog-engine"]
+                .choose(random)
+                .unwrap(),
+            volume: *[Volume::Own, Volume::Own, Volume::Fixed, Volume::Fixed, Volume::External]
+                .choose(random)
+                .unwrap(),
             is_for_swarm: random.random(),
             has_saver: random.random_bool(0.25),
             replicas: 1,
@@ -75,7 +79,7 @@ impl Site {
                 stack: "tool",
                 directory: "/srv/tool",
                 project: "tool",
-                image: "exporter",
+                image: "prometheuscommunity/postgres-exporter",
                 volume: Volume::Fixed,
                 is_for_swarm: false,
                 ..copy

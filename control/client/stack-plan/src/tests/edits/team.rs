@@ -4,7 +4,7 @@
 //! cluster's records.
 use super::{
     checkout::{Checkout, Machine},
-    site::{Constraint, Site, Volume},
+    site::{Constraint, FIXED, Site, Volume},
     user::Harm,
     world::{NODES, Place, World},
 };
@@ -36,6 +36,8 @@ struct Member {
     rows: BTreeSet<String>,
     /// Whether it has had a service since its last `down -v`.
     has_used_volume: bool,
+    /// Whether it has borrowed the volume, and left its rows there with `down -v`.
+    has_left_rows: bool,
     /// Whether Shoal's client has deployed it from a file for one host, since its last removal.
     has_one_copy: bool,
 }
@@ -58,6 +60,7 @@ impl Team {
             site,
             rows: BTreeSet::new(),
             has_used_volume: false,
+            has_left_rows: false,
             has_one_copy: false,
         });
         Team {
@@ -71,6 +74,10 @@ impl Team {
     }
 
     pub(super) fn work(&mut self) -> Result<(), Harm> {
+        if self.members[0].site.volume == Volume::External {
+            self.diary.push("volume create".into());
+            self.world.create(&Place::new(NODES[1], FIXED), None);
+        }
         self.up(0)?;
         for _ in 0..ROUNDS {
             let index = usize::from(self.random.random_bool(0.4));
@@ -221,8 +228,10 @@ impl Team {
         if is_own && is_foreign && other.site.volume == Volume::External {
             return Ok(());
         }
-        self.members[index].rows.clear();
-        self.members[index].has_used_volume = false;
+        let member = &mut self.members[index];
+        member.has_left_rows |= site.volume == Volume::External && member.has_used_volume;
+        member.rows.clear();
+        member.has_used_volume = false;
         self.forget_deleted();
         Ok(())
     }
@@ -251,6 +260,7 @@ impl Team {
             if copies.is_empty() {
                 self.diary.push(format!("{volume} is deleted"));
                 member.has_used_volume = false;
+                member.has_left_rows = false;
             }
         }
     }
@@ -292,7 +302,7 @@ impl Team {
             other.site.directory == site.directory && other.site.project == site.project;
         other.site.image == site.image
             && !self.is_deployed(index)
-            && (is_same_volume && other.has_used_volume && site.volume != Volume::External
+            && (is_same_volume && (other.has_used_volume || other.has_left_rows)
                 || is_same_project && !self.is_deployed(1 - index))
     }
 
@@ -301,11 +311,10 @@ impl Team {
         let member = &self.members[index];
         let other = &self.members[1 - index];
         self.has_twin(index)
-            && member.site.volume == Volume::Fixed
-            && other.site.volume == Volume::Fixed
-            && other.has_used_volume
+            && member.site.volume_name() == other.site.volume_name()
             && !member.has_used_volume
-            && (self.is_deployed(1 - index) || !other.rows.is_empty())
+            && !member.has_left_rows
+            && (self.is_deployed(1 - index) || !other.rows.is_empty() || other.has_left_rows)
     }
 
     fn endangers_own_data(&self, index: usize, site: &Site) -> bool {
