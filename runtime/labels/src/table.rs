@@ -266,7 +266,7 @@ labels! {
             "packets a second that each node sends to the others; needs `shoal.multicast`";
         DISPOSABLE "shoal.volume.disposable" [Volume] PLAIN Free FLAG, "`false`",
             "tasks [do not wait for the node](../data/volumes.md#which-tasks-stay) that has the volume";
-        VOLUME_COPIES "shoal.volume.copies" [Service] PLAIN Free Words(VolumeCopies::WORDS), "`one` in a file for one host, else a copy on each node",
+        VOLUME_COPIES "shoal.volume.copies" [Service] PLAIN Free Words(VolumeCopies::WORDS), "`one` with `shoal stack deploy`, unless the service asks for several; else a copy on each node",
             "whether [replicas share their named volumes](../data/volumes.md#replicas-and-shared-volumes); Shoal sets `unmerged`";
         BINDS "shoal.binds" [Service] PLAIN Free Words(Binds::WORDS), "`keep` with `shoal stack deploy`, else `free`",
             "whether a single replica stays on the node that has its [writable host paths](../data/bind-mounts.md#absolute-paths)";

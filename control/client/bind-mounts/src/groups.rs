@@ -116,7 +116,8 @@ impl<'a> Facts<'a> {
         let services = self.stack.services.iter();
         let sharing = services.filter(|service| self.survey.with_one_copy.contains(&service.name));
         let mounts = written.chain(sharing.flat_map(Service::mounts));
-        mounts.filter(|mount| !is_shared(mount)).filter_map(local_volume).collect()
+        let local = mounts.filter(|mount| !is_shared(mount)).filter_map(local_volume);
+        local.filter(|name| !self.is_on_server(name)).collect()
     }
 
     /// The directories that the group's new volumes are bound to.

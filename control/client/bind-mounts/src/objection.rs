@@ -18,7 +18,7 @@ pub enum Rule {
     LeftData,
     /// Delete files that this checkout lacks, or drop its edits.
     Files,
-    /// Create a volume that a single-host file declares as external.
+    /// Create a volume that the file declares as external.
     ExternalVolume,
 }
 

@@ -179,7 +179,6 @@ fn for_files<'a>(
         planner.label_copies(service);
         planner.warn_if_unplaceable(service);
         planner.warn_of_missing_directories(service);
-        planner.warn_of_separate_volumes(service);
     }
     planner.check_seeds()?;
     planner.suggest_read_only();

@@ -87,8 +87,12 @@ impl<'a> Facts<'a> {
             return false;
         }
         let is_single = |bind: &&Bind<'_>| bind.service.replicas == Replicas::Single;
-        let holds_data =
-            |bind: &&Bind<'_>| bind.is_writable() && (bind.is_of_project || is_single(bind));
+        let holds_data = |bind: &&Bind<'_>| {
+            bind.is_writable()
+                && (bind.is_of_project
+                    || is_single(bind)
+                    || self.stack.wants_one_copy(bind.service))
+        };
         if users.iter().any(|bind| holds_data(bind) || self.own_claim(bind).is_some()) {
             return true;
         }

@@ -9,7 +9,7 @@ use shoal_files::FileIdentity;
 use shoal_labels::{Binds, LabelMap as _, RUN_OF, STANDBY, VOLUME_COPIES, VolumeCopies, word};
 use shoal_model::{
     binds::{bind_source, is_system_path, mounts_of},
-    data::DataId,
+    data::{DataId, Naming},
     docker,
     stacks::Origin,
 };
@@ -32,10 +32,8 @@ pub struct Stack {
     pub project: String,
     /// Where the files are.
     pub origin: Origin,
-    /// Whether the files were written for Compose on one host.
-    pub is_single_host: bool,
-    /// Whether the files expect each volume to have one copy.
-    pub shares_volumes: bool,
+    /// Whether `services` come straight from files. A revision and a bundle are deployed as they are.
+    pub is_of_files: bool,
     /// The volumes that the files declare, by their full names.
     pub volumes: BTreeMap<String, Volume>,
     /// The stack's services in the cluster that are not among `services`.
@@ -177,7 +175,7 @@ impl Stack {
             request.wants_engines |= self.has_new_mounts(service);
             if !service.mounts().is_empty() {
                 let mut spec = service.outline.clone();
-                if self.asks_for_one_copy(service) {
+                if !self.data_with_one_copy(service).is_empty() {
                     let one = VolumeCopies::One.as_str().to_owned();
                     spec.labels.get_or_insert_default().insert(VOLUME_COPIES.to_owned(), one);
                 }
@@ -213,16 +211,27 @@ impl Stack {
         request
     }
 
-    /// A writable path counts too, because `volume convert` can make it a volume.
-    pub(crate) fn asks_for_one_copy(&self, service: &Service) -> bool {
-        let holds_data = |mount: &docker::Mount| match DataId::of_mount(mount) {
-            Some(DataId::HostPath(path)) => mount.read_only != Some(true) && !is_system_path(&path),
-            data => data.is_some(),
+    /// Whether all of the service's tasks are to share what they write.
+    pub(crate) fn wants_one_copy(&self, service: &Service) -> bool {
+        if service.labels.text(VOLUME_COPIES).is_some() {
+            return VolumeCopies::One.is_in(&service.labels);
+        }
+        self.is_of_files && !service.asks_for_several_copies()
+    }
+
+    /// The data for which the service gets the label. A writable path counts too, because
+    /// `volume convert` can make it a volume.
+    pub(crate) fn data_with_one_copy(&self, service: &Service) -> Vec<DataId> {
+        if service.labels.text(VOLUME_COPIES).is_some() || !self.wants_one_copy(service) {
+            return Vec::new();
+        }
+        let data = |mount: &docker::Mount| match DataId::of_mount(mount)? {
+            DataId::HostPath(path) if mount.read_only == Some(true) || is_system_path(&path) => {
+                None
+            }
+            data => Some(data),
         };
-        self.shares_volumes
-            && service.replicas != Replicas::Global
-            && service.labels.text(VOLUME_COPIES).is_none()
-            && service.mounts().iter().any(holds_data)
+        service.mounts().iter().filter_map(data).collect()
     }
 
     /// Whether the service may come to write or leave any data. In doubt, it does.
@@ -284,6 +293,20 @@ impl Service {
 
     pub(crate) fn deployed_label(&self, name: &str) -> Option<&String> {
         self.deployed.as_ref()?.labels.get(name)
+    }
+
+    /// Whether its own settings put its tasks on different nodes, or give each task its own data.
+    pub(crate) fn asks_for_several_copies(&self) -> bool {
+        let is_spread = self.template.placement.as_ref().is_some_and(|placement| {
+            placement.preferences.as_ref().is_some_and(|preferences| !preferences.is_empty())
+                || placement.max_replicas.is_some_and(|limit| limit > 0)
+        });
+        let is_apart = |written: DataId| {
+            !matches!(Naming::by_service_name(written, &self.name, 1), Naming::Common(_))
+        };
+        self.replicas == Replicas::Global
+            || is_spread
+            || self.mounts().iter().filter_map(DataId::of_mount).any(is_apart)
     }
 
     pub(crate) fn has_opted_out(&self) -> bool {

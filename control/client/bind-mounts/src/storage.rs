@@ -140,6 +140,17 @@ impl<'a> Facts<'a> {
         self.survey.copies.get(volume).cloned().unwrap_or_default()
     }
 
+    /// Whether an external volume belongs to a file server or a plugin, which its mount does not show.
+    /// Nodes report no copy of such a volume.
+    pub(crate) fn is_on_server(&self, volume: &str) -> bool {
+        let mut reports = self.survey.nodes.values().filter_map(|node| node.volumes.get(volume));
+        self.stack.volumes.get(volume).is_some_and(|declared| declared.is_external)
+            && !self.survey.copies.contains_key(volume)
+            && !self.claims.all.has(volume)
+            && (self.past.in_use.contains(volume)
+                || reports.any(|report| report.kind == PathKind::Special))
+    }
+
     pub(crate) fn adopted_node(&self, data: &str) -> Option<&'a NodeId> {
         self.adopted.containing(data).next().copied()
     }

@@ -3,7 +3,7 @@ mod rules;
 use crate::*;
 use serde_json::{Value, json};
 use shoal_files::{FileIdentity, MergeSummary, PathKind, PathReport};
-use shoal_labels::{ANONYMOUS, BIND_PATHS, BINDS, FIRST_NODE};
+use shoal_labels::{ANONYMOUS, BIND_PATHS, BINDS, FIRST_NODE, VOLUME_COPIES};
 use shoal_model::binds::FilesImage;
 use std::{collections::BTreeMap, error::Error};
 
@@ -294,8 +294,10 @@ fn services_that_are_linked_by_a_third_get_one_node() {
 }
 
 #[test]
-fn an_absolute_path_keeps_only_a_single_replica_with_local_data() {
+fn an_absolute_path_with_local_data_keeps_its_replicas() {
     let mut case = Case::outside();
+    case.stack.is_of_files = true;
+    case.survey.manager = id("n2");
     case.service("db", &["/var/lib/db:/d", "/etc/localtime:/t", "/var/run/docker.sock:/s"]);
     case.has("n3", "/var/lib/db", "rows");
     case.service("nas", &["/mnt/nas:/d"]);
@@ -306,10 +308,38 @@ fn an_absolute_path_keeps_only_a_single_replica_with_local_data() {
     case.service("agent", &["/var/lib/agent:/d"]).replicas = Replicas::Global;
     case.service("web", &["/var/www:/d"]).replicas = Replicas::Several;
     let plan = case.plan().unwrap();
-    assert_eq!(kept(&plan), ["/var/lib/db@n3"]);
-    assert!(warns(&plan, "each node has its own /var/www"));
+    let mut paths = kept(&plan);
+    paths.sort();
+    assert_eq!(paths, ["/var/lib/db@n3", "/var/www@n2"]);
     assert_eq!(mounted(&plan, "agent", "/d")[0]["BindOptions"]["CreateMountpoint"], true);
     assert_eq!(mounted(&plan, "db", "/s")[0]["BindOptions"], Value::Null);
+}
+
+#[test]
+fn only_a_service_s_own_settings_give_its_data_several_copies() {
+    let mut case = Case::outside();
+    case.stack.is_of_files = true;
+    let spread = json!([{ "Spread": { "SpreadDescriptor": "node.labels.rack" } }]);
+    let services = [
+        ("plain", "a:/d", json!(null), true),
+        ("constrained", "b:/d", json!({ "Constraints": ["node.role==worker"] }), true),
+        ("named", "{{.Service.Name}}:/d", json!({ "Preferences": [], "MaxReplicas": 0 }), true),
+        ("spread", "c:/d", json!({ "Preferences": spread }), false),
+        ("limited", "d:/d", json!({ "MaxReplicas": 1 }), false),
+        ("slots", "e-{{.Task.Slot}}:/d", json!(null), false),
+        ("nodes", "f-{{.Node.ID}}:/d", json!(null), false),
+    ];
+    for (name, mount, placement, _) in &services {
+        let service = case.service(name, &[mount, &format!("{name}-logs:/logs")]);
+        service.replicas = Replicas::Several;
+        service.template.placement = serde_json::from_value(placement.clone()).unwrap();
+    }
+    case.service("agent", &["g:/d"]).replicas = Replicas::Global;
+    let plan = case.plan().unwrap();
+    for (name, _, _, has_one) in services {
+        assert_eq!(plan.services[name].labels.contains_key(VOLUME_COPIES), has_one, "{name}");
+    }
+    assert!(!plan.services["agent"].labels.contains_key(VOLUME_COPIES));
 }
 
 #[test]

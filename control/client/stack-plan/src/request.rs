@@ -6,7 +6,7 @@ use shoal_model::{
     Timestamp,
     stacks::{Origin, RevisionNumber},
 };
-use shoal_stackfile::{Audience, TypedStack};
+use shoal_stackfile::TypedStack;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A deployment of files, or with [`Request::restoring`] a rollback.
@@ -20,8 +20,6 @@ pub struct Request {
     pub directory: String,
     /// See [`Origin::marks`].
     pub marks: BTreeSet<String>,
-    /// Whether the user has run `shoal compose`, and so expects Compose's meaning.
-    pub is_compose: bool,
     /// A node that reports the same identity for that directory has the project.
     pub identity: Option<FileIdentity>,
     /// Whether to remove the services that `stack` lacks.
@@ -63,13 +61,6 @@ impl Request {
             directory: self.directory.clone(),
             marks: Some(self.marks.clone()),
         }
-    }
-
-    /// Whether the files expect each volume to have one copy.
-    pub(crate) fn shares_volumes(&self) -> bool {
-        let limit = if self.is_compose { Audience::Either } else { Audience::OneHost };
-        self.is_of_files()
-            && self.stack.services.values().all(|service| service.intent.audience <= limit)
     }
 
     pub(crate) fn deploys(&self, key: &str) -> bool {

@@ -21,24 +21,10 @@ pub struct Intent {
     pub restart: Restart,
     /// Whether its `deploy` section shows that it was written for a cluster.
     pub is_for_cluster: bool,
-    /// Whom its `deploy` section is for, as far as its volumes are concerned.
-    pub audience: Audience,
     /// Whether it mounts Docker's socket.
     pub mounts_socket: bool,
     /// Whether it has `profiles`. The caller sets this, since [`select`](crate::select) removes the key.
     pub is_in_profile: bool,
-}
-
-/// Whom a `deploy` section is for. A file is for the last of these that any of its services has.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Audience {
-    /// It has only limits, a restart policy and Shoal's own labels.
-    #[default]
-    OneHost,
-    /// It has settings such as `replicas`, which say nothing about nodes. The command decides.
-    Either,
-    /// It has a placement, or is global.
-    Cluster,
 }
 
 /// What a definition says about restarts.
@@ -89,33 +75,8 @@ impl Intent {
             variables,
             restart,
             is_in_profile: false,
-            audience: Audience::of(&service["deploy"]),
             is_for_cluster: deploy.keys().any(|key| !FOR_ONE_HOST.contains(&key.as_str())),
             mounts_socket: sources.any(|path| SOCKETS.contains(&&*shoal_common::clean_path(path))),
         })
     }
-}
-
-impl Audience {
-    fn of(deploy: &Value) -> Audience {
-        let settings =
-            deploy.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
-        let audiences = settings.map(|(key, value)| match key.as_str() {
-            "placement" => Audience::Cluster,
-            "mode" if value.as_str().is_some_and(|mode| mode.starts_with("global")) => {
-                Audience::Cluster
-            }
-            // Backups and standbys have to be asked for here.
-            "labels" if has_only_own_labels(value) => Audience::OneHost,
-            key if FOR_ONE_HOST.contains(&key) => Audience::OneHost,
-            _ => Audience::Either,
-        });
-        audiences.max().unwrap_or(Audience::OneHost)
-    }
-}
-
-fn has_only_own_labels(labels: &Value) -> bool {
-    let of_map = labels.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
-    let of_list = labels.as_array().into_iter().flatten().filter_map(Value::as_str);
-    of_map.chain(of_list).all(|label| label.starts_with("shoal."))
 }

@@ -66,7 +66,7 @@ pub use blanks::drop_empty_entries;
 pub use build_contexts::BuildContext;
 pub use builds::{Build, build_of, set_images, with_build};
 pub use error::{FormError, LineError, StackError};
-pub use intent::{Audience, Intent, Restart};
+pub use intent::{Intent, Restart};
 pub use interpolate::Unset;
 pub use merge::definition as merge_definition;
 pub use order::{Condition, Need, profiles, select};

@@ -58,13 +58,6 @@ pub struct DeclaredVolume {
     pub has_own_name: bool,
 }
 
-impl TypedStack {
-    /// Whether no service has a setting that shows that the file was written for a cluster.
-    pub fn is_single_host(&self) -> bool {
-        self.services.values().all(|service| !service.intent.is_for_cluster)
-    }
-}
-
 impl Stack {
     /// Puts the stack's name in front of its names, and labels what belongs to it.
     pub fn typed(mut self, stack: &str) -> Result<TypedStack, StackError> {

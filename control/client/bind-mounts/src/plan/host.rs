@@ -5,7 +5,7 @@ use crate::{
     storage::Bind, survey::Nodes,
 };
 use shoal_files::PathKind;
-use shoal_labels::{BIND_PATHS, BINDS};
+use shoal_labels::{BIND_PATHS, BINDS, VolumeCopies};
 use shoal_model::{binds::is_within, docker};
 use std::collections::BTreeSet;
 
@@ -236,5 +236,7 @@ impl<'a> Planner<'a> {
 }
 
 fn is_meant_per_node(service: &Service) -> bool {
-    service.has_opted_out() || service.replicas == Replicas::Global
+    service.has_opted_out()
+        || service.asks_for_several_copies()
+        || VolumeCopies::PerNode.is_in(&service.labels)
 }

@@ -1,10 +1,7 @@
 //! Anonymous and named volumes, as far as a cluster treats them differently from one host.
 use super::{Note, Planner, Weight};
-use crate::{
-    Replicas, Service,
-    groups::{bound_directory, local_volume},
-};
-use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, LabelMap as _, VOLUME_COPIES, VolumeCopies, word};
+use crate::{Service, groups::bound_directory};
+use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, VOLUME_COPIES, VolumeCopies, word};
 use shoal_model::docker::MountType;
 
 impl Planner<'_> {
@@ -39,7 +36,8 @@ impl Planner<'_> {
 
     /// The managers decide whether the volumes already have separate copies.
     pub(super) fn label_copies(&mut self, service: &Service) {
-        if self.facts.stack.asks_for_one_copy(service) {
+        let all = self.facts.stack.data_with_one_copy(service);
+        if all.iter().any(|data| !self.facts.is_on_server(data)) {
             self.change(service)
                 .labels
                 .insert(VOLUME_COPIES, VolumeCopies::One.as_str().to_owned());
@@ -63,28 +61,6 @@ impl Planner<'_> {
                 );
                 self.plan.notes.push(Note { weight: Weight::Warning, text });
             }
-        }
-    }
-
-    pub(super) fn warn_of_separate_volumes(&mut self, service: &Service) {
-        let survey = self.facts.survey;
-        // If such volumes have separate copies anyway, the manager says so.
-        let is_shared = survey.with_one_copy.contains(&service.name)
-            || self.facts.stack.asks_for_one_copy(service);
-        let is_spread = service.replicas == Replicas::Several
-            && !self.homes.contains_key(&*service.name)
-            && !is_shared
-            && service.labels.text(VOLUME_COPIES).is_none()
-            && self.facts.survey.suitable([&*service.name]).len() > 1;
-        let written =
-            service.mounts().iter().filter(|mount| is_spread && mount.read_only != Some(true));
-        for volume in written.filter(|it| bound_directory(it).is_none()).filter_map(local_volume) {
-            let text = format!(
-                "{}: replicas on different nodes do not share the volume {volume}; if they must, \
-                 add {VOLUME_COPIES}=one to deploy.labels",
-                service.name
-            );
-            self.plan.notes.push(Note { weight: Weight::Warning, text });
         }
     }
 }

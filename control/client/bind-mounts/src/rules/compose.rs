@@ -89,7 +89,7 @@ impl<'a> Guard<'a> {
                 self.object_to_trace(&format!("{service} at {target}"), trace, None);
             }
         }
-        if facts.stack.is_single_host && !new.is_empty() {
+        if facts.stack.is_of_files && !new.is_empty() {
             self.check_unseen(&new);
         }
     }

@@ -1,4 +1,4 @@
-//! Compose refuses a missing external volume. Swarm creates it on each node, so its files still may.
+//! Compose refuses a missing external volume. A service with a copy on each node creates it there.
 use super::{Guard, Use};
 use crate::{Remedy, Rule};
 use shoal_model::engines::Engine;
@@ -6,14 +6,14 @@ use shoal_model::engines::Engine;
 impl Guard<'_> {
     pub(super) fn check_external(&mut self, uses: &[Use<'_>]) {
         let facts = self.facts;
-        if !facts.stack.is_single_host || facts.survey.nodes.is_empty() {
+        if !facts.stack.is_of_files || facts.survey.nodes.is_empty() {
             return;
         }
-        for Use { record, .. } in uses {
+        for Use { service, record, .. } in uses {
             let name = record.data.as_str();
             let is_external =
                 facts.stack.volumes.get(name).is_some_and(|volume| volume.is_external);
-            if !is_external || !self.is_new(record) {
+            if !is_external || !facts.stack.wants_one_copy(service) || !self.is_new(record) {
                 continue;
             }
             let mut danger = format!("the external volume {name} was not found");

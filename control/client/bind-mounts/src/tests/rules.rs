@@ -45,7 +45,7 @@ impl Case {
     }
 
     fn declare(&mut self, name: &str, key: &str) {
-        self.stack.is_single_host = true;
+        self.stack.is_of_files = true;
         self.stack.project = "old".into();
         self.stack
             .volumes
@@ -257,16 +257,29 @@ fn a_laptop_finds_the_path_of_a_stopped_compose_project() {
 }
 
 #[test]
-fn only_a_file_for_a_cluster_may_create_its_external_volume() {
+fn only_a_service_with_several_copies_may_create_its_external_volume() {
     let mut case = Case::outside();
     case.service("shop_db", &["rows:/d"]);
     case.declare("rows", "rows");
     assert!(case.refusal().ends_with("the external volume rows was not found"));
-    case.stack.is_single_host = false;
+    case.stack.services[0].replicas = Replicas::Global;
     case.plan().unwrap();
-    case.stack.is_single_host = true;
+    case.stack.services[0].replicas = Replicas::Several;
+    assert!(case.refusal().ends_with("was not found"));
     case.volume("rows", PathKind::Empty);
     case.plan().unwrap();
+}
+
+#[test]
+fn replicas_on_an_external_volume_of_a_file_server_are_not_gathered() {
+    let mut case = Case::outside();
+    case.service("shop_web", &["uploads:/u"]).replicas = Replicas::Several;
+    case.declare("uploads", "uploads");
+    case.survey.with_one_copy.insert("shop_web".into());
+    let of_server = PathReport { kind: PathKind::Special, ..PathReport::default() };
+    case.node("n1").volumes.insert("uploads".into(), of_server);
+    let labels = &case.plan().unwrap().services["shop_web"].labels;
+    assert!(!labels.contains_key(VOLUME_COPIES) && !labels.contains_key(FIRST_NODE), "{labels:?}");
 }
 
 #[test]

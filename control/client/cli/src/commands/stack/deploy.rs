@@ -92,7 +92,6 @@ async fn deploy(
     let directory = shoal_common::clean_path(&project.directory().to_string_lossy());
     let mut request = deployment.with_flags(Request {
         marks: marks::of(project.directory(), &stack.compose_name),
-        is_compose: choices.missing_images.is_some(),
         stack,
         machine: machine(),
         directory,
@@ -136,8 +135,6 @@ pub(crate) async fn of_bundle(
 ) -> CliResult<()> {
     let name = stack.name.clone();
     label(&name)?;
-    // A bundle has Swarm's meaning, whatever its file was written for.
-    stack.services.values_mut().for_each(|service| service.intent.is_for_cluster = true);
     let mut deployment = Deployment::open(client, &name, flags, Output::new(true)).await?;
     let result = Box::pin(async {
         let cluster = facts::objects(&deployment).await?;

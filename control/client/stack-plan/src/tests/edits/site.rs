@@ -17,6 +17,8 @@ pub(super) struct Site {
     pub(super) volume: Volume,
     /// Whether the file has settings that only Swarm knows.
     pub(super) is_for_swarm: bool,
+    /// Whether the service asks to be spread over the nodes, and so for a copy on each.
+    pub(super) is_spread: bool,
     /// Whether a second service has backups of the volume, which the first one declines.
     pub(super) has_saver: bool,
     pub(super) replicas: u8,
@@ -53,6 +55,7 @@ impl Constraint {
 impl Site {
     /// Production, and the stacks that may run beside it.
     pub(super) fn all(random: &mut SmallRng) -> Vec<Site> {
+        let is_for_swarm = random.random_bool(0.7);
         let blog = Site {
             stack: "blog",
             directory: "/srv/blog/app",
@@ -63,7 +66,8 @@ impl Site {
             volume: *[Volume::Own, Volume::Own, Volume::Fixed, Volume::Fixed, Volume::External]
                 .choose(random)
                 .unwrap(),
-            is_for_swarm: random.random(),
+            is_for_swarm,
+            is_spread: is_for_swarm && random.random_bool(0.6),
             has_saver: random.random_bool(0.25),
             replicas: 1,
             constraint: None,
@@ -82,6 +86,7 @@ impl Site {
                 image: "prometheuscommunity/postgres-exporter",
                 volume: Volume::Fixed,
                 is_for_swarm: false,
+                is_spread: false,
                 ..copy
             },
         ];
@@ -130,6 +135,9 @@ impl Site {
             let constraints = Vec::from_iter(self.constraint.map(Constraint::text));
             db["deploy"] =
                 json!({ "replicas": self.replicas, "placement": { "constraints": constraints } });
+            if self.is_spread {
+                db["deploy"]["placement"]["preferences"] = json!([{ "spread": "node.id" }]);
+            }
         } else {
             db["scale"] = self.replicas.into();
         }

@@ -38,7 +38,7 @@ struct Member {
     has_used_volume: bool,
     /// Whether it has borrowed the volume, and left its rows there with `down -v`.
     has_left_rows: bool,
-    /// Whether Shoal's client has deployed it from a file for one host, since its last removal.
+    /// Whether Shoal's client has deployed it without spreading, since its last removal.
     has_one_copy: bool,
 }
 
@@ -79,6 +79,10 @@ impl Team {
             self.world.create(&Place::new(NODES[1], FIXED), None);
         }
         self.up(0)?;
+        // The leader takes a node's own copy for that node's data, and cannot see that it is empty.
+        if self.members[0].site.is_spread {
+            self.read_and_write(0)?;
+        }
         for _ in 0..ROUNDS {
             let index = usize::from(self.random.random_bool(0.4));
             match self.random.random_range(0..20) {
@@ -127,7 +131,7 @@ impl Team {
             self.diary.extend(self.world.waits(&site.service()));
             return Err(Harm::NeedlessRefusal);
         }
-        self.members[index].has_one_copy |= !site.is_for_swarm && !has_separate_copies;
+        self.members[index].has_one_copy |= !site.is_spread && !has_separate_copies;
         self.note_deployment(index, site);
         Ok(())
     }
@@ -322,7 +326,7 @@ impl Team {
         let is_left = !copies.is_empty() && !copies.iter().all(|place| site.admits(&place.node));
         let lacks_copy =
             |node: &&str| site.admits(node) && !copies.iter().any(|place| place.node == *node);
-        let is_split = site.is_for_swarm
+        let is_split = site.is_spread
             && site.replicas > 1
             && copies.len() == 1
             && NODES.iter().any(lacks_copy);
@@ -331,7 +335,7 @@ impl Team {
             && (!self.is_alone_on_volume(index)
                 || self.places(index).is_empty()
                     && (site.replicas == 1 || self.is_deployed(index)));
-        let is_missing = site.volume == Volume::External && copies.is_empty();
+        let is_missing = site.volume == Volume::External && !site.is_spread && copies.is_empty();
         is_left || is_split || is_missing || has_no_current_copy
     }
 

@@ -233,7 +233,7 @@ impl User {
         let had_external = has_external(&self.world);
         let before = self.world.running.clone();
         self.world.execute(request, plan).unwrap();
-        if !had_external && has_external(&self.world) && request.stack.is_single_host() {
+        if !had_external && has_external(&self.world) && request.rollback.is_none() {
             return Err(Harm::CreatedExternal);
         }
         if self.disabled.is_none() {
