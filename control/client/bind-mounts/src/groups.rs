@@ -1,6 +1,7 @@
 //! Chooses one node for the services that share data, directly or through a third service.
 //!
-//! The scheduler cannot do that, because `depends_on` creates the services one after the other.
+//! The scheduler cannot do that, because `depends_on` creates the services one after the other. All
+//! groups of a stack prefer the same node, so that a later service can mount all their data.
 use crate::{
     NodeId, PlanError, Replicas, Service,
     objection::listed,
@@ -14,10 +15,28 @@ use shoal_model::{
     data::{DataId, StorageKind},
     docker,
 };
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, HashMap},
+};
 
 /// The node of each service that belongs to a group.
 pub(crate) type Homes<'a> = BTreeMap<&'a str, NodeId>;
+
+/// Where a stack's services go.
+#[derive(Default)]
+pub(crate) struct Places<'a> {
+    pub(crate) homes: Homes<'a>,
+    /// The node for each service's new volumes. The scheduler overrides it if the task does not fit.
+    pub(crate) first_nodes: Homes<'a>,
+}
+
+/// How many groups suit a node, and how many have chosen it so far.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Popularity {
+    chosen: usize,
+    suited: usize,
+}
 
 #[derive(Default)]
 struct Group<'a, 's> {
@@ -28,37 +47,50 @@ struct Group<'a, 's> {
 }
 
 impl<'a> Facts<'a> {
-    pub(crate) fn homes(
+    pub(crate) fn places(
         &self,
         binds: &[Bind<'a>],
         sites: &[Site<'a>],
-    ) -> Result<Homes<'a>, PlanError> {
+    ) -> Result<Places<'a>, PlanError> {
         // Placement groups are only a wish, and give way to where the data is.
         let with_placement_groups = self.place(self.groups(binds, sites, true));
         with_placement_groups.or_else(|_| self.place(self.groups(binds, sites, false)))
     }
 
-    fn place(&self, groups: Vec<Group<'a, '_>>) -> Result<Homes<'a>, PlanError> {
-        let mut homes = Homes::new();
-        let mut placed = BTreeMap::new();
+    fn place(&self, groups: Vec<Group<'a, '_>>) -> Result<Places<'a>, PlanError> {
+        let mut popularity: BTreeMap<NodeId, Popularity> = BTreeMap::new();
+        let mut open = Vec::new();
         for group in groups {
-            // The scheduler knows more about the nodes, and is left to place a lone service.
-            if group.services.len() < 2
-                && group.sites.is_empty()
-                && !group.has_seeded_volume
-                && !group.volumes.iter().any(|volume| self.is_adopted(volume))
-                && self.bound_directories(&group).is_empty()
-            {
-                continue;
+            let candidates = self.candidates(&group)?;
+            for node in &candidates {
+                popularity.entry(node.clone()).or_default().suited += 1;
             }
-            let node = self.choose(&group, &placed)?;
-            tracing::debug!(?group.services, ?node, "chose the node for services that share data");
-            if let Some(node) = node {
-                *placed.entry(node.clone()).or_default() += group.services.len();
-                homes.extend(group.services.into_iter().map(|service| (service, node.clone())));
-            }
+            open.push((group, candidates));
         }
-        Ok(homes)
+        // The groups with the least choice go first, and the others follow them.
+        open.sort_by_key(|(group, candidates)| (candidates.len(), group.sites.is_empty()));
+        let mut places = Places::default();
+        for (group, candidates) in open {
+            let node = self.choose(&group, &candidates, &popularity);
+            tracing::debug!(?group.services, ?node, "chose the node for services that share data");
+            let Some(node) = node else { continue };
+            popularity.entry(node.clone()).or_default().chosen += 1;
+            let placed = group.services.iter().map(|service| (*service, node.clone()));
+            if !self.is_alone(&group) {
+                places.homes.extend(placed.clone());
+            }
+            places.first_nodes.extend(placed);
+        }
+        Ok(places)
+    }
+
+    /// Whether the group is one service that any node would serve equally well.
+    fn is_alone(&self, group: &Group<'a, '_>) -> bool {
+        group.services.len() < 2
+            && group.sites.is_empty()
+            && !group.has_seeded_volume
+            && !group.volumes.iter().any(|volume| self.is_adopted(volume))
+            && self.bound_directories(group).is_empty()
     }
 
     fn groups<'s>(
@@ -131,11 +163,8 @@ impl<'a> Facts<'a> {
             .collect()
     }
 
-    fn choose(
-        &self,
-        group: &Group<'a, '_>,
-        placed: &BTreeMap<NodeId, usize>,
-    ) -> Result<Option<NodeId>, PlanError> {
+    /// The nodes that meet the group's constraints, and have its data as far as that exists.
+    fn candidates(&self, group: &Group<'a, '_>) -> Result<Nodes, PlanError> {
         let survey = self.survey;
         let mut candidates = survey.suitable(group.services.iter().copied());
         if candidates.is_empty() && !group.sites.is_empty() {
@@ -164,12 +193,27 @@ impl<'a> Facts<'a> {
                 if holders.is_empty() { survey.nodes_where(path, is_empty) } else { holders },
             );
         }
+        if candidates.is_empty() && !group.sites.is_empty() {
+            let services = listed(&group.services);
+            return Err(PlanError::NoCommonNode { services, places: places.join("; ") });
+        }
+        Ok(candidates)
+    }
+
+    fn choose(
+        &self,
+        group: &Group<'a, '_>,
+        candidates: &Nodes,
+        popularity: &BTreeMap<NodeId, Popularity>,
+    ) -> Option<NodeId> {
+        let survey = self.survey;
         let members = group.services.iter().map(|name| self.services[name]);
         let asked = members.clone().filter_map(|it| it.labels.get(PLACEMENT_HOME)).min();
         let earlier = BTreeSet::from_iter(members.filter_map(|it| it.deployed_label(FIRST_NODE)));
         // Data at two sites would keep a stack's services apart for good.
         let running = survey.services.values().flat_map(|service| &service.running);
-        let used = placed.keys().chain(running).filter_map(|id| survey.nodes.get(id)?.site);
+        let chosen = popularity.iter().filter(|(_, counts)| counts.chosen > 0).map(|(id, _)| id);
+        let used = chosen.chain(running).filter_map(|id| survey.nodes.get(id)?.site);
         let used_sites = BTreeSet::from_iter(used);
         let rank = |id: &&NodeId| {
             let node = &survey.nodes[*id];
@@ -180,18 +224,20 @@ impl<'a> Facts<'a> {
                 survey.kind(id, &site.path).is_none_or(|it| it == PathKind::Missing)
             };
             let missing = group.sites.iter().filter(lacks).count();
-            let tasks = node.tasks + placed.get(*id).unwrap_or(&0);
+            let popular = Reverse(popularity[*id]);
             let is_asked = asked.map_or(earlier.contains(&id.0), |host| *host == node.hostname);
             let is_near = node.site.is_some_and(|site| used_sites.contains(&site));
-            (!node.is_available, missing, !is_beside_project, !is_asked, !is_near, tasks)
+            (
+                !node.is_available,
+                missing,
+                !is_beside_project,
+                !is_asked,
+                popular,
+                !is_near,
+                node.tasks,
+            )
         };
-        match candidates.iter().min_by_key(rank) {
-            None if !group.sites.is_empty() => Err(PlanError::NoCommonNode {
-                services: listed(&group.services),
-                places: places.join("; "),
-            }),
-            node => Ok(node.cloned()),
-        }
+        candidates.iter().min_by_key(rank).cloned()
     }
 }
 

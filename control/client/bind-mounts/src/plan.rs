@@ -8,7 +8,7 @@ pub(crate) use project::project_volume;
 
 use crate::{
     KeepPath, NodeId, Objection, Objections, PathMap, PlanError, Project, Service, Stack, Survey,
-    groups::Homes,
+    groups::{Homes, Places},
     objection::listed,
     rollback, rules,
     sites::Site,
@@ -156,7 +156,8 @@ fn for_files<'a>(
 ) -> Result<Plan, PlanError> {
     let binds = facts.binds(project)?;
     let sites = facts.sites(&binds)?;
-    *homes = facts.homes(&binds, &sites)?;
+    let Places { homes: chosen, first_nodes } = facts.places(&binds, &sites)?;
+    *homes = chosen;
     let mut planner = Planner::new(facts, project, &binds, &sites, homes);
     planner.keep_paths(&sites);
     for bind in &binds {
@@ -174,7 +175,9 @@ fn for_files<'a>(
     }
     for service in &facts.stack.services {
         planner.label_paths(service);
-        planner.label_first_node(service);
+        if let Some(node) = first_nodes.get(&*service.name) {
+            planner.label_first_node(service, node);
+        }
         planner.anonymous_volumes(service);
         planner.label_copies(service);
         planner.warn_if_unplaceable(service);
@@ -292,14 +295,13 @@ impl<'a> Planner<'a> {
     }
 
     /// The label only matters for new volumes, so it is not added to a service that has all of its own.
-    fn label_first_node(&mut self, service: &Service) {
-        let Some(home) = self.homes.get(&*service.name).cloned() else { return };
+    fn label_first_node(&mut self, service: &Service, first: &NodeId) {
         let replaced = self.change(service).mounts.values().flatten().cloned().collect::<Vec<_>>();
         let mut volumes =
             service.mounts().iter().chain(&replaced).filter_map(crate::groups::local_volume);
         let has_new = volumes
             .any(|name| self.facts.volume_nodes(name).len() != 1 || self.facts.is_adopted(name));
-        let node = if has_new { Some(home.0) } else { service.deployed_label(FIRST_NODE).cloned() };
-        self.change(service).labels.extend(node.map(|node| (FIRST_NODE, node)));
+        let node = if has_new { Some(&first.0) } else { service.deployed_label(FIRST_NODE) };
+        self.change(service).labels.extend(node.map(|node| (FIRST_NODE, node.clone())));
     }
 }

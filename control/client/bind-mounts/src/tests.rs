@@ -267,19 +267,28 @@ fn a_volume_stays_in_use_when_a_parent_is_mounted_or_a_node_deploys() {
 }
 
 #[test]
-fn a_stack_s_new_volumes_are_spread_over_the_nodes_of_one_site() {
-    for (sites, expected) in [([None; 3], "n2"), ([Some(1), Some(2), Some(1)], "n3")] {
+fn a_stack_s_new_volumes_go_to_one_node_as_far_as_constraints_allow() {
+    let planned = |edit: fn(&mut Case)| {
         let mut case = Case::outside();
-        for (node, site) in case.survey.nodes.values_mut().zip(sites) {
-            node.site = site.map(shoal_model::SiteId);
-        }
         case.service("app", &["./uploads:/u"]);
-        case.service("db", &["./data:/d"]);
+        case.service("db", &["shop_rows:/d"]);
+        case.service("queue", &["shop_jobs:/d"]);
+        edit(&mut case);
         let plan = case.plan().unwrap();
-        let mut nodes = ["app", "db"].map(|name| plan.services[name].labels[FIRST_NODE].as_str());
-        nodes.sort_unstable();
-        assert_eq!(nodes, ["n1", expected]);
-    }
+        ["app", "db"].map(|name| plan.services[name].labels[FIRST_NODE].clone())
+    };
+    assert_eq!(planned(|_| {}), ["n1", "n1"]);
+    assert_eq!(planned(|case| case.claim("shop_jobs", "n3", "queue")), ["n3", "n3"]);
+    let overlapping = |case: &mut Case| {
+        case.allow("app", &["n1", "n2"]);
+        case.allow("db", &["n2", "n3"]);
+    };
+    assert_eq!(planned(overlapping), ["n2", "n2"]);
+    let apart = |case: &mut Case| {
+        case.allow("app", &["n1"]);
+        case.allow("db", &["n3"]);
+    };
+    assert_eq!(planned(apart), ["n1", "n3"]);
 }
 
 #[test]
