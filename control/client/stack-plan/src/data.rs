@@ -1,6 +1,9 @@
-//! Describes a request to the planner of the stack's data.
-use crate::{Cluster, Request, Spec as _};
-use shoal_bind_mounts::{Deployed, Fate, Orphan, Service, Source, Stack, SurveyRequest, Volume};
+//! Describes a request to the planner of the stack's data, and checks its result for each service.
+use crate::{Cluster, PlanError, Request, Spec as _};
+use shoal_bind_mounts::{
+    Deployed, Fate, Orphan, PlannedMount, Service, Source, Stack, Survey, SurveyRequest, Volume,
+};
+use shoal_model::{data::StorageKind, docker::ServiceSpec, stacks::MountRecord};
 use shoal_stackfile::TypedStack;
 use std::collections::BTreeSet;
 
@@ -66,4 +69,44 @@ fn orphans(request: &Request, cluster: &Cluster) -> Vec<Orphan> {
         Orphan { name: name.clone(), deployed: Deployed::of(&live.spec), fate }
     });
     orphans.collect()
+}
+
+/// Stops if no node has all of a service's data. Its tasks would wait for good, and a job of
+/// `compose run` would get an empty volume, which would become the current copy.
+pub(crate) fn check_together(
+    spec: &ServiceSpec,
+    mounts: &[PlannedMount],
+    survey: &Survey,
+) -> Result<(), PlanError> {
+    let with_data = spec.mounts().iter().filter(|mount| StorageKind::of(mount).holds_data());
+    let targets = BTreeSet::from_iter(with_data.filter_map(|mount| mount.target.as_ref()));
+    let existing = mounts.iter().filter(|mount| !mount.is_new).map(|mount| &mount.record);
+    let mut placed = Vec::from_iter(existing.filter(|record| {
+        record.service == spec.name()
+            && targets.contains(&record.target)
+            && !record.nodes.is_empty()
+    }));
+    // The remedy moves the later one: no host path, and rather a volume that no service has claimed.
+    let is_in_use =
+        |name: &str| survey.claims.iter().any(|claim| claim.name == name && claim.is_in_use);
+    placed.sort_by_key(|record| {
+        (record.data.host_path().is_none(), !is_in_use(record.data.as_str()))
+    });
+    let hostname = |record: &MountRecord| {
+        let node = record.nodes.iter().find_map(|id| survey.nodes.get(id));
+        node.map_or_else(|| "a removed node".to_owned(), |node| node.hostname.clone())
+    };
+    for (index, first) in placed.iter().enumerate() {
+        let mut later = placed[index + 1..].iter();
+        if let Some(second) = later.find(|other| other.nodes.is_disjoint(&first.nodes)) {
+            return Err(PlanError::DataApart {
+                service: spec.name().to_owned(),
+                first: first.data.to_string(),
+                first_node: hostname(first),
+                second: second.data.to_string(),
+                second_node: hostname(second),
+            });
+        }
+    }
+    Ok(())
 }

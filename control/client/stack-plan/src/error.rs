@@ -19,7 +19,7 @@ pub enum PlanError {
     )]
     TemplatedMount { service: String, mount: String },
     #[error(
-        "{service}: a run cannot mount both {first} on {first_node} and {second} on {second_node}. \
+        "{service}: a task cannot mount both {first} on {first_node} and {second} on {second_node}. \
          Bring them together: `shoal volume move {second} {first_node}`"
     )]
     DataApart {

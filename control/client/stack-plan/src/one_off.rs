@@ -1,7 +1,6 @@
 //! Turns a planned service into the job of `compose run`: one task with the service's image, networks,
 //! secrets, policy and data, which gets none of its traffic.
 use crate::{Action, LiveService, PlanError, ServicePlan, Spec as _};
-use shoal_bind_mounts::{PlannedMount, Survey};
 use shoal_labels::{
     ALLOW_CLIENTS, ALLOW_FROM, ALLOW_TO, BIND_PATHS, BINDS, DENY_CLIENTS, EGRESS_VIA, FIRST_NODE,
     PLACEMENT_GROUP, PLACEMENT_HOME, PUBLISH_ADDRESSES, RUN_OF, START_TIMEOUT, WATCH,
@@ -13,7 +12,6 @@ use shoal_model::{
         TaskSpecRestartPolicy, TaskSpecRestartPolicyConditionEnum as Restart,
     },
     previews::Replaces,
-    stacks::MountRecord,
 };
 use shoal_stackfile::NAMESPACE;
 use std::collections::BTreeSet;
@@ -125,42 +123,6 @@ impl OneOff {
             networks.for_each(|network| network.aliases = None);
         }
     }
-}
-
-/// A volume from `run -v` may be on another node than the service's data. The job would then get an empty
-/// one, which would become the current copy.
-pub(crate) fn check_data_is_together(
-    service: &str,
-    mounts: &[PlannedMount],
-    survey: &Survey,
-) -> Result<(), PlanError> {
-    let existing = mounts.iter().filter(|mount| !mount.is_new).map(|mount| &mount.record);
-    let mut placed = Vec::from_iter(
-        existing.filter(|record| record.service == service && !record.nodes.is_empty()),
-    );
-    // The remedy moves the later one: no host path, and rather a volume that no service has claimed.
-    let is_in_use =
-        |name: &str| survey.claims.iter().any(|claim| claim.name == name && claim.is_in_use);
-    placed.sort_by_key(|record| {
-        (record.data.host_path().is_none(), !is_in_use(record.data.as_str()))
-    });
-    let hostname = |record: &MountRecord| {
-        let node = record.nodes.iter().find_map(|id| survey.nodes.get(id));
-        node.map_or_else(|| "a removed node".to_owned(), |node| node.hostname.clone())
-    };
-    for (index, first) in placed.iter().enumerate() {
-        let mut later = placed[index + 1..].iter();
-        if let Some(second) = later.find(|other| other.nodes.is_disjoint(&first.nodes)) {
-            return Err(PlanError::DataApart {
-                service: service.to_owned(),
-                first: first.data.to_string(),
-                first_node: hostname(first),
-                second: second.data.to_string(),
-                second_node: hostname(second),
-            });
-        }
-    }
-    Ok(())
 }
 
 /// The node of a running task that mounts all data of `spec`. The managers know where claimed data is,

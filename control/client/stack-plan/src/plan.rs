@@ -4,13 +4,13 @@ mod settling;
 
 use crate::{
     Cluster, LocalNetwork, PlanError, Request, Spec as _, StoredFile, as_compose, bridges, data,
-    images, jobs, labels, networks, one_off, reference::made_name, revisions::Untouched, routes,
-    stopping, takeover::Takeover, versions,
+    images, jobs, labels, networks, reference::made_name, revisions::Untouched, routes, stopping,
+    takeover::Takeover, versions,
 };
 use shoal_bind_mounts::{Fate, Orphan, Project};
 use shoal_labels::ANONYMOUS_OF;
 use shoal_model::{
-    DependencyKind, DependencySpec,
+    DependencyKind, DependencySpec, Mode,
     docker::{NetworkCreateRequest, ServiceSpec},
     previews::{Deployment, Replaces},
 };
@@ -251,8 +251,10 @@ impl Plan {
             images::rename(&mut spec, present.image());
         }
         let run = request.run_of(&key);
-        if run.is_some() {
-            one_off::check_data_is_together(spec.name(), &self.data.mounts, &cluster.survey)?;
+        let is_single = Mode::of(&spec) == Mode::Replicated { replicas: 1 };
+        let has_one_copy = cluster.survey.with_one_copy.contains(spec.name());
+        if run.is_some() || is_single || has_one_copy {
+            data::check_together(&spec, &self.data.mounts, &cluster.survey)?;
         }
         let service = ServicePlan {
             remarks: labels::of_service(&spec, present)?,

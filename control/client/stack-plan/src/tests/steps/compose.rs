@@ -111,11 +111,11 @@ fn a_step_of_a_profile_is_not_restarted_after_a_failure() {
 }
 
 #[test]
-fn a_run_is_refused_if_its_volumes_are_on_different_nodes() {
+fn a_deployment_and_a_run_are_refused_if_a_task_s_volumes_are_on_different_nodes() {
     let file = "
 services: { web: { image: web, volumes: ['data:/data', 'before:/before'] } }
 volumes: { data: {}, before: { external: true } }";
-    let planned = |of_before: &str| {
+    let planned = |request: &Request, of_before: &str| {
         let mut cluster = Cluster::default();
         for (volume, node) in [("shop_data", "n1"), ("before", of_before)] {
             let id = shoal_bind_mounts::NodeId(node.to_owned());
@@ -123,9 +123,13 @@ volumes: { data: {}, before: { external: true } }";
             surveyed.hostname = node.to_owned();
             cluster.survey.copies.insert(volume.to_owned(), [id].into());
         }
-        plan(&running_once(file, &["web"]), &cluster, &mut NoFiles)
+        plan(request, &cluster, &mut NoFiles)
     };
-    planned("n1").unwrap();
-    let refusal = planned("n2").unwrap_err().to_string();
-    assert!(refusal.ends_with("`shoal volume move before n1`"), "{refusal}");
+    for request in [request(file), running_once(file, &["web"])] {
+        planned(&request, "n1").unwrap();
+        let refusal = planned(&request, "n2").unwrap_err().to_string();
+        assert!(refusal.ends_with("`shoal volume move before n1`"), "{refusal}");
+    }
+    let cache = file.replace("data: {}", "data: { labels: { shoal.volume.disposable: 'true' } }");
+    planned(&request(&cache), "n2").unwrap();
 }
