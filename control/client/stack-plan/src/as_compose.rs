@@ -42,19 +42,12 @@ pub(crate) fn apply(
         if !member.may_finish() {
             continue;
         }
-        // The user asks for such a step once, as with `compose run`.
-        if member.intent.is_in_profile && member.intent.restart == Restart::No {
+        if member.intent.restart == Restart::No {
             let template = member.spec.task_template.get_or_insert_default();
             template.restart_policy.get_or_insert_default().condition = Some(Condition::NONE);
         }
         if cluster.nodes.is_some() {
             member.spec.set_label(MAY_FINISH, "true");
-        } else if member.intent.restart == Restart::No && !member.intent.is_in_profile {
-            messages.warnings.push(format!(
-                "{} is restarted in spite of `restart: \"no\"`, because the daemon is Docker's \
-                 or is behind a socket proxy: set `deploy.restart_policy.condition: on-failure`",
-                member.name
-            ));
         }
     }
     placement::apply(&mut members, cluster.nodes.as_deref(), messages)

@@ -23,8 +23,6 @@ pub struct Intent {
     pub is_for_cluster: bool,
     /// Whether it mounts Docker's socket.
     pub mounts_socket: bool,
-    /// Whether it has `profiles`. The caller sets this, since [`select`](crate::select) removes the key.
-    pub is_in_profile: bool,
 }
 
 /// What a definition says about restarts.
@@ -74,7 +72,6 @@ impl Intent {
         Ok(Intent {
             variables,
             restart,
-            is_in_profile: false,
             is_for_cluster: deploy.keys().any(|key| !FOR_ONE_HOST.contains(&key.as_str())),
             mounts_socket: sources.any(|path| SOCKETS.contains(&&*shoal_common::clean_path(path))),
         })

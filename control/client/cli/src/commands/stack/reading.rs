@@ -206,9 +206,6 @@ impl Project {
         let mut stack = stack.typed(name)?;
         stack.compose_name.clone_from(&self.compose_name);
         stack.left_out.clone_from(&self.left_out);
-        for (key, service) in &mut stack.services {
-            service.intent.is_in_profile = self.profiles.contains_key(key);
-        }
         for (key, secret) in &mut stack.secrets {
             let source = sources.get(key).ok_or_else(|| "it has no file".to_owned());
             let content = source.and_then(|source| self.secret(source));

@@ -100,14 +100,15 @@ fn a_start_restores_what_a_stop_has_changed() {
 }
 
 #[test]
-fn a_step_of_a_profile_is_not_restarted_after_a_failure() {
-    let condition = |in_profile: bool| {
-        let mut request = request("services: { web: { image: a, restart: 'no' } }");
-        request.stack.services.get_mut("web").unwrap().intent.is_in_profile = in_profile;
+fn only_an_explicit_no_prevents_a_restart_after_a_failure() {
+    let condition = |keys: &str| {
+        let request = request(&format!("services: {{ web: {{ image: a, {keys} }} }}"));
         let plan = settled(&request, &Cluster::default(), &[]);
         json!(plan.services[0].spec)["TaskTemplate"]["RestartPolicy"]["Condition"].clone()
     };
-    assert_eq!([condition(true), condition(false)], [json!("none"), json!(null)]);
+    assert_eq!(condition("restart: 'no'"), "none");
+    assert_eq!(condition(""), json!(null));
+    assert_eq!(condition("restart: 'no', deploy: { restart_policy: { condition: any } }"), "any");
 }
 
 #[test]
