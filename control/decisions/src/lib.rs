@@ -128,4 +128,5 @@ pub use verdict::Judge;
 pub use volumes::{
     VolumeError, anonymous, choose_copy, conversion, course, current_volumes, dangers, deletion,
     generations, moves, starts, strand_volumes, suitable_nodes, usage, volume_copies,
+    volume_standing,
 };

@@ -28,6 +28,7 @@
 //! | `generations` | finds claims that are behind the copies, as after a restore |
 //! | `sharing` | the volumes and services that have to stay on one node |
 //! | `succession` | whether a service has the data that a removed one had |
+//! | `standing` | whether a standalone container may mount a node's copy, and a user delete it |
 //! | `starts` | what a node checks before it starts a task on its volumes |
 pub mod anonymous;
 mod choice;
@@ -46,6 +47,7 @@ pub(crate) mod other_stacks;
 mod placement;
 mod programs;
 pub(crate) mod sharing;
+mod standing;
 pub mod starts;
 pub(crate) mod succession;
 pub(crate) mod templates;
@@ -65,3 +67,4 @@ pub(crate) use mounts::{
 };
 pub use placement::suitable_nodes;
 pub(crate) use placement::{Constraints, Placement, Volumes, Wait};
+pub use standing::volume_standing;

@@ -126,7 +126,7 @@ pub use freed::{ADDRESS_CACHE_TIME, AddressOwner, Freed, FreedAddress, FreedSubn
 pub use frontends::{AddedName, has_frontend};
 pub use generic::GenericResource;
 pub use guests::{GUEST_PREFIX, GUEST_SUFFIX, Guest, GuestRequest, is_guest};
-pub use holdings::Holdings;
+pub use holdings::{Holdings, VolumeStanding};
 pub use host_networks::HostNetworks;
 pub use http::{HTTP_HOST_LABEL, HTTP_SETTINGS, HttpCall, is_proxy, proxy_id};
 pub use index::WaitingTask;

@@ -191,8 +191,12 @@ fn a_state_from_before_a_move_starts_no_task_on_the_former_copy_and_prunes_nothi
     sh(one, "shoal volume move data node2");
     assert_eq!(home_of(&cluster, "app"), 1);
     sh(two, "echo later >volumes/data/_data/row");
-    let single = sh(one, "shoal create --name look -v data:/d shoal-web:1 2>&1; shoal rm look");
-    assert!(single.contains("volume data is an old copy"), "{single}");
+    // One copy is outdated, and the other is gone.
+    for volume in ["data", "cache"] {
+        let backup = format!("shoal run --rm -v {volume}:/d:ro shoal-web:1 ls /d");
+        sh_fails(one, &backup, &format!("volume {volume} is on node2"));
+        sh(two, &backup);
+    }
 
     two.stop_daemon().and_then(|()| one.stop_daemon()).unwrap();
     sh(one, "shoal swarm restore state --data-root .");

@@ -1,7 +1,7 @@
 //! Prunes while a service has no container.
 
 use crate::{
-    fixture::{own_swarm, sh, sh_until},
+    fixture::{own_swarm, sh, sh_fails, sh_until},
     status::advised,
 };
 use shoal_tests::patiently;
@@ -29,6 +29,7 @@ fn a_prune_leaves_what_a_service_without_tasks_needs() {
     sh(manager, PRUNE);
     assert_eq!(sh(worker, HOLDINGS), "rows shoal-web");
     assert_eq!(sh(manager, HOLDINGS), "shoal-web");
+    sh_fails(worker, "shoal volume rm -f rows", "the service db mounts it");
 
     manager.stop_daemon().unwrap();
     worker.restart_daemon().unwrap();
@@ -36,7 +37,8 @@ fn a_prune_leaves_what_a_service_without_tasks_needs() {
     assert_eq!(warnings.matches("cannot ask the leader").count(), 2, "{warnings}");
     assert_eq!(sh(worker, HOLDINGS), "rows shoal-web");
 
-    sh(worker, "shoal volume rm rows");
+    sh_fails(worker, "shoal volume rm rows", "cannot ask the leader");
+    sh(worker, "shoal volume rm -f rows");
     manager.start_daemon().unwrap();
     sh_until(manager, "shoal service scale -d db=1", "db");
     sh_until(manager, "shoal status", "is gone from there");
@@ -67,7 +69,7 @@ fn tasks_wait_for_a_shared_volume_that_was_deleted_by_hand() {
         .follow("shoal volume restore --node * -i FILE *", &[("FILE", "pages.tar")]);
     assert_eq!(sh(node, "ls volumes/pages/_data"), "page");
 
-    delete("shoal volume rm pages");
+    delete("rm -r volumes/pages");
     advised(node, "volume-unavailable", "service web").follow("shoal volume start-empty *", &[]);
     cluster.wait_for_tasks("web", 2, patiently()).unwrap();
 }

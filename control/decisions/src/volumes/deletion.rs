@@ -159,7 +159,7 @@ impl Judge<'_> {
     }
 }
 
-fn mounts(state: &State, service: &Service, volume: &DataId) -> bool {
+pub(super) fn mounts(state: &State, service: &Service, volume: &DataId) -> bool {
     let mut mounts = service.spec.task_template.iter().flat_map(mounts_of);
     let owner = AnonymousOwner::of_data(volume);
     mounts.any(|mount| templates::of_service(state, service, mount).contains(volume))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use shoal_common::{boxed, short_id, spawn_blocking};
 use shoal_container_spec::expand_log_tag;
-use shoal_containers::{ContainerSpec, Mount, RuntimeError, new_id};
+use shoal_containers::{ContainerSpec, RuntimeError, new_id};
 use shoal_images::{Image, host_architecture};
 use shoal_model::{docker, gojson};
 
@@ -87,25 +87,12 @@ impl Shared {
         }
         warnings.extend(self.ignored_options(&request).await);
         warnings.extend(self.check_routes(&spec.labels, &request)?);
-        warnings.extend(spec.mounts.iter().filter_map(|mount| self.old_copy(mount)));
         spec.image = reference;
         spec.entrypoint = Some(request.config.entrypoint.clone().unwrap_or_default());
         spec.command = Some(request.config.cmd.clone().unwrap_or_default());
         spec.request = Some(request.to_json());
         self.store(name, spec).await?;
         Ok(Created { id, warnings })
-    }
-
-    /// The warning for a volume that has moved away. A backup made from it would look complete.
-    fn old_copy(&self, mount: &Mount) -> Option<String> {
-        let Mount::Volume(volume) = mount else { return None };
-        self.runtime.volumes().mark(&volume.name).superseded.then(|| {
-            format!(
-                "volume {} is an old copy on this node: `shoal volume ls --cluster` shows where \
-                 the current one is",
-                volume.name
-            )
-        })
     }
 
     async fn image(&self, reference: String) -> Result<Image, StandaloneError> {

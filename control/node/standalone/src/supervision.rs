@@ -112,6 +112,15 @@ impl Shared {
         restarts: u64,
         kept_netns: Option<PathBuf>,
     ) -> Result<(), StandaloneError> {
+        // The volume may have moved since the container was created.
+        let mut volumes = info.mounts.iter().filter(|mount| mount.kind == "volume");
+        if let Some(old) = volumes.find(|mount| self.runtime.volumes().mark(&mount.name).superseded)
+        {
+            return Err(StandaloneError::Conflict(format!(
+                "this node has an old copy of volume {}: `shoal volume where` shows the current one",
+                old.name
+            )));
+        }
         let joined = self.join(info, request, kept_netns).await?;
         let ran = info.started_at.is_some();
         let updated = self.runtime.update_for_start(&info.id, move |spec| {

@@ -134,7 +134,7 @@ fn deployments_keep_the_protection_and_a_restore_keeps_the_standbys_newer_copy()
     assert_eq!(one.next_round().unwrap().id, pair);
 
     stop("shoal service scale -d shop_db=0");
-    sh_until(one, "shoal volume rm -f shop_rows; shoal volume recover -l shop_rows", "is gone");
+    sh_until(one, "rm -rf volumes/shop_rows; shoal volume recover -l shop_rows", "is gone");
     sh(one, "shoal service scale -d shop_db=1");
     let due = advised(one, "takeover-due", "volume shop_rows");
     let recover = due.command("shoal volume recover *", &[]);

@@ -32,6 +32,9 @@ impl Swarm for MemorySwarm {
         let needs = shoal_decisions::needs(&inner.state, &inner.info.node_id);
         held.volumes.retain(|name| !needs.has_volume(name));
         held.images.retain(|name| !needs.has_image(name));
+        for (volume, standing) in &mut held.standings {
+            *standing = shoal_decisions::volume_standing(&inner.state, &inner.info.node_id, volume);
+        }
         Ok(held)
     }
 

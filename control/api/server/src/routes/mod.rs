@@ -44,6 +44,7 @@ mod unneeded;
 pub(crate) mod volume_archives;
 mod volume_conversions;
 mod volume_deletions;
+mod volume_guards;
 mod volume_recovery;
 mod volumes;
 

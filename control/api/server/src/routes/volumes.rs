@@ -146,6 +146,7 @@ async fn remove(
         super::binds::check_removal(&ctx, &name).await?;
     }
     let force = params.flag("force");
+    super::volume_guards::check_removal(&ctx, &name, force).await?;
     // Scripts for Docker force the removal on each node in turn, and expect success.
     let holders = if force && !is_shoal { None } else { other_holders(&ctx, &name) };
     let volume = name.clone();

@@ -229,6 +229,23 @@ fn consent_to_a_volume_that_no_node_reports_lasts_while_a_service_mounts_it() {
 }
 
 #[test]
+fn a_volume_is_mounted_on_its_node_until_its_service_is_removed_and_elsewhere_for_others() {
+    use shoal_model::VolumeStanding::{Elsewhere, Free, Mounted};
+    let standings = |world: &World, volume: &str| {
+        ["n1", "n2"].map(|node| volume_standing(&world.state, node, volume))
+    };
+    let mut world = with_records();
+    up(&mut world, "blog");
+    world.revise("blog_db", crate::Revision::None, |spec| shoal_model::set_replicas(spec, 0));
+    run(&mut world);
+    let elsewhere = Elsewhere("host-n1".into());
+    assert_eq!(standings(&world, "rows"), [Mounted("blog_db".into()), elsewhere.clone()]);
+    assert_eq!(standings(&world, "rows2"), [Free, Free]);
+    down(&mut world, "blog_db");
+    assert_eq!(standings(&world, "rows"), [Free, elsewhere]);
+}
+
+#[test]
 fn the_last_stack_that_has_used_a_volume_deletes_it() {
     let mut world = with_records();
     up(&mut world, "blog");

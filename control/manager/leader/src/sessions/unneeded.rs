@@ -1,9 +1,9 @@
 //! Tells a node what it may prune. The node lists what it has, so a worker never learns the names of
 //! other volumes and images.
 use crate::{Manager, manager::Shared};
-use shoal_decisions::needs;
+use shoal_decisions::{needs, volume_standing};
 use shoal_images::Reference;
-use shoal_model::{ControlError, Holdings};
+use shoal_model::{ControlError, Holdings, VolumeStanding};
 use shoal_store::Store;
 use tonic::Status;
 
@@ -31,20 +31,41 @@ pub(super) async fn respond(
     request: shoal_rpc::Holdings,
 ) -> Result<shoal_rpc::Holdings, Status> {
     shared.term()?;
-    if request.volumes.len().max(request.images.len()) > Holdings::MAX_PER_REQUEST {
+    if request.volumes.len().max(request.images.len()) > Holdings::MAX_PER_REQUEST
+        || request.standings.len() > Holdings::MAX_STANDINGS
+    {
         return Err(Status::invalid_argument("the request has too many names"));
     }
     shared.store.barrier().await.map_err(|error| Status::unavailable(error.to_string()))?;
+    let asked = request.standings.into_iter();
     let held = Holdings {
         volumes: request.volumes.into_iter().collect(),
         images: request.images.into_iter().collect(),
+        standings: asked.map(|asked| (asked.volume, VolumeStanding::Free)).collect(),
     };
-    let Holdings { volumes, images } = unneeded(&shared.store, node, held);
-    Ok(shoal_rpc::Holdings { volumes: Vec::from_iter(volumes), images: Vec::from_iter(images) })
+    let Holdings { volumes, images, standings } = unneeded(&shared.store, node, held);
+    Ok(shoal_rpc::Holdings {
+        volumes: Vec::from_iter(volumes),
+        images: Vec::from_iter(images),
+        standings: standings.into_iter().map(on_wire).collect(),
+    })
 }
 
-/// Removes from `held` what a service needs on this node.
+fn on_wire((volume, standing): (String, VolumeStanding)) -> shoal_rpc::VolumeStanding {
+    let mut message = shoal_rpc::VolumeStanding { volume, ..shoal_rpc::VolumeStanding::default() };
+    match standing {
+        VolumeStanding::Free => {}
+        VolumeStanding::Mounted(service) => message.service = service,
+        VolumeStanding::Elsewhere(node) => message.current_node = node,
+    }
+    message
+}
+
+/// Removes from `held` what a service needs on this node, and fills in the standings.
 pub(super) fn unneeded(store: &Store, node: &str, mut held: Holdings) -> Holdings {
+    for (volume, standing) in &mut held.standings {
+        *standing = store.read(|state| volume_standing(state, node, volume));
+    }
     let mut needs = store.read(|state| needs(state, node));
     needs.add_image_spellings(stored_name);
     held.volumes.retain(|name| name.len() <= Holdings::MAX_NAME && !needs.has_volume(name));

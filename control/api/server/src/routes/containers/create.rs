@@ -63,6 +63,7 @@ pub(super) async fn create(
     let host = request.host_config.get_or_insert_default();
     warnings.extend(adapt_to_cgroups(host, version, crate::routes::system::has_cgroup_v2()));
     warnings.extend(pitfalls::of_container(host));
+    crate::routes::volume_guards::check_mounts(&ctx, host).await?;
     let flat_read_only = version < HAS_RECURSIVE_READ_ONLY;
     let creation = ctx.containers.create_with(params.get("name"), request, flat_read_only);
     let Created { id, warnings: more } = creation.await?;
