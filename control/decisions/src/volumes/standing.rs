@@ -1,6 +1,7 @@
 //! What a node has to know before a standalone container mounts a volume, or a user deletes one.
-use super::{claims, deletion, mounts};
-use shoal_model::{State, Task, VolumeStanding, data::DataId};
+use super::{Constraints, claims, deletion, mounts};
+use crate::needs::mounts_volume;
+use shoal_model::{Availability, Node, Service, State, Task, VolumeStanding, data::DataId};
 
 /// How this node's volume of that name stands in the cluster. The node need not have one.
 pub fn volume_standing(state: &State, node_id: &str, volume: &str) -> VolumeStanding {
@@ -13,7 +14,9 @@ pub fn volume_standing(state: &State, node_id: &str, volume: &str) -> VolumeStan
     };
     if claims.is_empty() || is_claimed_here || state.tasks_of_node(node_id).any(mounts_it) {
         let data = DataId::parse(volume);
-        let user = state.services.values().find(|service| deletion::mounts(state, service, &data));
+        let Some(node) = state.nodes.get(node_id) else { return VolumeStanding::Free };
+        let mut users = state.services.values().filter(|it| is_user(state, it, node, &data));
+        let user = users.find(|user| is_claimed_here || !has_left(state, user, node, volume));
         return user
             .map_or(VolumeStanding::Free, |user| VolumeStanding::Mounted(user.name().to_owned()));
     }
@@ -23,4 +26,17 @@ pub fn volume_standing(state: &State, node_id: &str, volume: &str) -> VolumeStan
         None => Some(claim.removed_node.as_str()),
     });
     holder.map_or(VolumeStanding::Free, |host| VolumeStanding::Elsewhere(host.to_owned()))
+}
+
+/// A stopped service returns to all its slots. One that was scaled down has given the others up.
+fn is_user(state: &State, service: &Service, node: &Node, volume: &DataId) -> bool {
+    deletion::mounts(state, service, volume)
+        || mounts::is_stopped(service) && mounts_volume(service, node, volume)
+}
+
+/// Whether a service with a copy on each node cannot run on this one, and has a copy on another.
+fn has_left(state: &State, service: &Service, node: &Node, volume: &str) -> bool {
+    let constraints = Constraints::of(service);
+    let can_run = |node: &Node| node.availability != Availability::Drain && constraints.admit(node);
+    !can_run(node) && state.nodes.values().any(|other| can_run(other) && other.has_volume(volume))
 }

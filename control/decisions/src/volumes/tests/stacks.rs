@@ -246,6 +246,40 @@ fn a_volume_is_mounted_on_its_node_until_its_service_is_removed_and_elsewhere_fo
 }
 
 #[test]
+fn a_stopped_service_mounts_the_volumes_of_all_slots_and_a_smaller_one_does_not() {
+    let mut world = with_records();
+    up_with_name(&mut world, "blog", "rows-{{.Task.Slot}}");
+    let is_mounted = |world: &World| {
+        let standings = NODES.map(|node| volume_standing(&world.state, node, "rows-2"));
+        standings.contains(&shoal_model::VolumeStanding::Mounted("blog_db".into()))
+    };
+    for (replicas, expected) in [(2, true), (0, true), (1, false)] {
+        world.scale("blog_db", replicas);
+        run(&mut world);
+        assert_eq!(is_mounted(&world), expected, "{replicas} replicas");
+    }
+}
+
+#[test]
+fn a_drained_node_s_own_copy_is_free_while_the_service_has_another() {
+    let mut world = with_records();
+    world.global("agent", |spec| mount(spec, volume("rows")));
+    run(&mut world);
+    let drain = |world: &mut World, node: &str| {
+        world.set_node(node, |node| node.availability = Availability::Drain);
+        run(world);
+    };
+    let is_free = |world: &World, node: &str| {
+        volume_standing(&world.state, node, "rows") == shoal_model::VolumeStanding::Free
+    };
+    drain(&mut world, "n1");
+    assert_eq!(NODES.map(|node| is_free(&world, node)), [true, false, false]);
+    drain(&mut world, "n2");
+    drain(&mut world, "n3");
+    assert_eq!(NODES.map(|node| is_free(&world, node)), [false; 3]);
+}
+
+#[test]
 fn the_last_stack_that_has_used_a_volume_deletes_it() {
     let mut world = with_records();
     up(&mut world, "blog");
