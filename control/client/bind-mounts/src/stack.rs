@@ -34,6 +34,8 @@ pub struct Stack {
     pub origin: Origin,
     /// Whether `services` come straight from files. A revision and a bundle are deployed as they are.
     pub is_of_files: bool,
+    /// See [`Service::data_on_several_nodes`].
+    pub data_on_several_nodes: BTreeSet<DataId>,
     /// The volumes that the files declare, by their full names.
     pub volumes: BTreeMap<String, Volume>,
     /// The stack's services in the cluster that are not among `services`.
@@ -216,7 +218,12 @@ impl Stack {
         if service.labels.text(VOLUME_COPIES).is_some() {
             return VolumeCopies::One.is_in(&service.labels);
         }
-        self.is_of_files && !service.asks_for_several_copies()
+        let cannot_be_gathered =
+            |data: DataId| self.data_on_several_nodes.iter().any(|other| other.overlaps(&data));
+        let mut written = service.mounts().iter().filter(|mount| mount.read_only != Some(true));
+        self.is_of_files
+            && !service.asks_for_several_copies()
+            && !written.any(|mount| DataId::of_mount(mount).is_some_and(cannot_be_gathered))
     }
 
     /// The data for which the service gets the label. A writable path counts too, because
@@ -307,6 +314,16 @@ impl Service {
         self.replicas == Replicas::Global
             || is_spread
             || self.mounts().iter().filter_map(DataId::of_mount).any(is_apart)
+    }
+
+    /// The data of replicas with a limit for each node. If another service kept that data on one
+    /// node, some of these replicas could never start.
+    pub fn data_on_several_nodes(&self) -> Vec<DataId> {
+        let limit = self.template.placement.as_ref().and_then(|placement| placement.max_replicas);
+        if self.replicas != Replicas::Several || limit.is_none_or(|limit| limit <= 0) {
+            return Vec::new();
+        }
+        self.mounts().iter().filter_map(DataId::of_mount).collect()
     }
 
     pub(crate) fn has_opted_out(&self) -> bool {

@@ -352,6 +352,24 @@ fn only_a_service_s_own_settings_give_its_data_several_copies() {
 }
 
 #[test]
+fn data_is_not_gathered_if_replicas_with_a_limit_for_each_node_mount_it() {
+    for shared in ["/var/reports:/r", "reports:/r"] {
+        let mut case = Case::outside();
+        case.stack.is_of_files = true;
+        case.service("vault", &[shared]).replicas = Replicas::Several;
+        case.service("other", &["uploads:/u"]).replicas = Replicas::Several;
+        let web = case.service("web", &[shared]);
+        web.replicas = Replicas::Several;
+        web.template.placement = serde_json::from_value(json!({ "MaxReplicas": 2 })).unwrap();
+        case.stack.data_on_several_nodes = web.data_on_several_nodes().into_iter().collect();
+        let plan = case.plan().unwrap();
+        let has_one_copy = |name: &str| plan.services[name].labels.contains_key(VOLUME_COPIES);
+        assert_eq!(["vault", "web", "other"].map(has_one_copy), [false, false, true], "{shared}");
+        assert!(kept(&plan).is_empty(), "{shared}");
+    }
+}
+
+#[test]
 fn a_reader_goes_to_the_only_node_that_has_its_files() {
     let mut case = Case::outside();
     case.service("player", &["/mnt/music:/m:ro"]);

@@ -28,11 +28,14 @@ pub(crate) fn describe(request: &Request, stack: &TypedStack, cluster: &Cluster)
             || request.keeps(key) && cluster.spec_of(service.spec.name()).is_some()
     });
     let run = request.run.as_ref().and_then(|run| stack.services.get(&run.key));
+    let services =
+        Vec::from_iter(specs.map(|spec| Service::of(spec, cluster.spec_of(spec.name()))));
     Stack {
         name: stack.name.clone(),
         directory: request.directory.clone(),
         identity: request.identity.clone(),
-        services: specs.map(|spec| Service::of(spec, cluster.spec_of(spec.name()))).collect(),
+        data_on_several_nodes: services.iter().flat_map(Service::data_on_several_nodes).collect(),
+        services,
         sources: sources.collect(),
         project: stack.compose_name.clone(),
         is_of_files: request.is_of_files(),
