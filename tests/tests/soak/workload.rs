@@ -173,9 +173,20 @@ pub(crate) fn remove(world: &World) -> anyhow::Result<()> {
     crate::ledger::remove(world)?;
     remove_stack(world, "extra")?;
     remove_stack(world, "shop")?;
+    forget_reports(world)?;
     // A proxy is a task too, whose measurements stay while it runs.
     world.command("http disable")?;
     (0..NODES).try_for_each(|node| remove_volumes(world, node, "rows"))
+}
+
+/// One node remembers the path with which it has kept the second stack's replicas. The others refuse
+/// the command until that node has forgotten it.
+fn forget_reports(world: &World) -> anyhow::Result<()> {
+    let forget = format!("volume rm --force {}", world.file("reports"));
+    wait_for("the nodes to forget a path", PATIENCE, || {
+        let results = Vec::from_iter((0..NODES).map(|node| world.shoal_at(node, &forget)));
+        results.into_iter().try_for_each(|result| result.map(drop))
+    })
 }
 
 pub(crate) fn remove_volumes(world: &World, node: usize, prefix: &str) -> anyhow::Result<()> {
