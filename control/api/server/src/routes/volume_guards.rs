@@ -104,14 +104,14 @@ fn is_stored_here(volume: &VolumeInfo) -> bool {
 
 /// The volumes that the container would get from this node's own directory of volumes.
 fn named_volumes(host: &HostConfig) -> Vec<String> {
-    let is_local = matches!(host.volume_driver.as_deref(), None | Some("" | "local"));
-    let binds = host.binds.iter().flatten().filter(|_| is_local);
-    let of_binds = binds.filter_map(|bind| bind.split_once(':')).map(|(source, _)| source);
+    let mut sources: Vec<&str> = Vec::new();
+    if matches!(host.volume_driver.as_deref(), None | Some("" | "local")) {
+        let binds = host.binds.iter().flatten();
+        sources.extend(binds.filter_map(|bind| bind.split_once(':')).map(|(source, _)| source));
+    }
     let mounts = host.mounts.iter().flatten();
     let plain = mounts.filter(|mount| StorageKind::of(mount) == StorageKind::Volume);
-    let sources = of_binds.chain(plain.filter_map(|mount| mount.source.as_deref()));
-    sources
-        .filter(|source| DataId::parse(source).host_path().is_none())
-        .map(str::to_owned)
-        .collect()
+    sources.extend(plain.filter_map(|mount| mount.source.as_deref()));
+    sources.retain(|source| DataId::parse(source).host_path().is_none());
+    sources.into_iter().map(str::to_owned).collect()
 }
