@@ -41,6 +41,7 @@ mod generic;
 pub mod gojson;
 mod guests;
 mod holdings;
+pub mod hooks;
 mod host_networks;
 mod http;
 mod index;

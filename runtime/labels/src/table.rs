@@ -294,6 +294,10 @@ labels! {
             "the volume stands for a [writable path of a project](../data/bind-mounts.md#from-a-laptop-or-ci)";
         RUN_OF "shoal.run.of" [Service] PLAIN OwnName Form("the full name of a service"), "",
             "marks a job of [`compose run`](../deploy/compose.md#run-a-command-once), which has that service's data and network rights";
+        POST_START "shoal.hooks.post-start" [Tasks] PLAIN Free Form("a JSON list of commands"), "",
+            "the service's [`post_start` hooks](../deploy/compose.md#hooks)";
+        PRE_STOP "shoal.hooks.pre-stop" [Tasks] PLAIN Free Form("a JSON list of commands"), "",
+            "the service's `pre_stop` hooks";
         STOPPED "shoal.stopped" [Service] PLAIN Free Form("a JSON object"), "",
             "what `compose start` restores after `compose stop`";
         MIGRATE_UNFINISHED "shoal.migrate.unfinished" [Service] PLAIN Admin Form("`true`"), "", "its move is not finished";

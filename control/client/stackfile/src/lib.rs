@@ -39,6 +39,7 @@ pub mod dotenv;
 mod environment;
 mod error;
 pub mod forms;
+mod hooks;
 mod intent;
 mod interpolate;
 mod merge;
@@ -213,8 +214,10 @@ fn convert_within(
         stack.intents.insert(name.clone(), Intent::of(definition, variables).map_err(wrong)?);
         let mounts = values::entries(definition, "volumes").map_err(wrong)?;
         bind_sources::add(mounts, |path| context.on_host(path), &mut stack.bind_sources);
-        if !definition["tmpfs"].is_null() {
-            stack.dropped_by_docker.push(format!("services.{name}.tmpfs"));
+        for key in ["tmpfs", "post_start", "pre_stop"] {
+            if !definition[key].is_null() {
+                stack.dropped_by_docker.push(format!("services.{name}.{key}"));
+            }
         }
         let mut needs = order::needs(definition).map_err(wrong)?;
         needs.retain(|Need { service, is_required, .. }| {

@@ -6,7 +6,7 @@ use super::{
         SHORT_FORMS, mode, placement, resources, restart, restart_of_container, update,
         with_short_forms,
     },
-    modes,
+    hooks, modes,
     mounts::{mount, tmpfs},
     objects::Objects,
     ports, privileges,
@@ -18,6 +18,7 @@ use super::{
 use crate::forms::capabilities;
 use serde_json::{Value, json};
 use shoal_common::clean_path;
+use shoal_model::hooks::HookPoint;
 
 /// Options of a service that are used.
 const USED: [&str; 37] = [
@@ -88,6 +89,7 @@ impl Context<'_> {
                 &USED[..],
                 &super::one_host::KEYS,
                 &privileges::KEYS,
+                &HookPoint::ALL.map(HookPoint::key),
                 &SHORT_FORMS.map(|(key, _)| key),
             ]
             .concat(),
@@ -119,6 +121,11 @@ impl Context<'_> {
         let template = &mut spec["TaskTemplate"];
         for (label, value) in privileges::labels(service)? {
             template["ContainerSpec"]["Labels"][label] = value.into();
+        }
+        for point in HookPoint::ALL {
+            if let Some(list) = hooks::label(service, point, self.variable)? {
+                template["ContainerSpec"]["Labels"][point.label()] = list.into();
+            }
         }
         ignored.extend(
             privileges::ignored(service).map(|key| format!("services.{}.{key}", self.name)),

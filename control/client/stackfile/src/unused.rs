@@ -28,7 +28,6 @@ const KEYS: &[(&str, &str, Verdict)] = &[
     (SERVICE, "cpuset", Warned("tasks run on all CPUs; limit them with `cpus`")),
     (SERVICE, "userns_mode", Warned("tasks run in the host's user namespace")),
     (SERVICE, "device_cgroup_rules", Warned("name each device under `devices`")),
-    (SERVICE, "post_start pre_stop", Warned("tasks have no hooks; run it from the entry point")),
     (SERVICE, "models", Warned("a cluster has no model runner; run one as a service")),
     (SERVICE, "use_api_socket", Warned("mount /var/run/docker.sock instead")),
     (SERVICE, "provider", Refused("it is a plugin of Compose, and a cluster runs only images")),
@@ -37,7 +36,7 @@ const KEYS: &[(&str, &str, Verdict)] = &[
         SERVICE,
         "pre_start",
         Refused(
-            "tasks have no hooks; make it a service, and wait for it with `depends_on` with \
+            "a task has one container; make it a service, and wait for it with `depends_on` with \
              `condition: service_completed_successfully`",
         ),
     ),

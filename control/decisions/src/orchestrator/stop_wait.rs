@@ -2,7 +2,7 @@
 use super::updater::Settings;
 use crate::spec::nanos;
 use shoal_labels::{HTTP_DRAIN, parse_time, read};
-use shoal_model::{State, Task};
+use shoal_model::{State, Task, hooks::HookPoint};
 use std::time::Duration;
 
 /// The wait with default settings (swarmkit's value). It ends the wait for a node that is stuck.
@@ -20,7 +20,10 @@ pub(super) fn longest(state: &State, task: &Task) -> Duration {
     let labels = service.and_then(|service| service.spec.labels.as_ref());
     // A node uses the default, too, in place of a value that it cannot read.
     let drain = labels.and_then(|labels| read(labels, HTTP_DRAIN, parse_time).ok().flatten());
-    BASE + grace.map_or(Duration::ZERO, nanos) + drain.unwrap_or(Duration::ZERO)
+    let grace = grace.map_or(Duration::ZERO, nanos);
+    let has_hooks = HookPoint::PreStop.hooks(&task.spec).is_ok_and(|hooks| !hooks.is_empty());
+    let for_hooks = if has_hooks { grace } else { Duration::ZERO };
+    BASE + grace + for_hooks + drain.unwrap_or(Duration::ZERO)
 }
 
 #[cfg(test)]

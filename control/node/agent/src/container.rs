@@ -12,6 +12,7 @@ use shoal_containers::{
 use shoal_model::{
     AssignedTask, GenericResource, NetAddresses, NodeDescription, NodeNetwork, Task,
     docker::{self, TaskSpecRestartPolicyConditionEnum as Condition},
+    hooks::HookPoint,
 };
 use shoal_network::gateway;
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
@@ -206,6 +207,10 @@ fn labels(
 ) -> BTreeMap<String, String> {
     let task = &assigned.task;
     let mut labels: BTreeMap<String, String> = own.into_iter().collect();
+    // A container's labels reach events, logs and metrics, and a hook may have a password.
+    for point in HookPoint::ALL {
+        labels.remove(point.label());
+    }
     let fixed = [
         (TASK_LABEL, task.id.as_str()),
         (NODE_LABEL, node_id),

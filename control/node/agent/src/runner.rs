@@ -14,6 +14,7 @@ mod anonymous;
 mod attended;
 mod ending;
 mod handover;
+mod hooks;
 mod host_paths;
 mod image_progress;
 mod lost_volumes;
@@ -299,6 +300,7 @@ impl RunnerContext {
         // A container that ran before the daemon restarted stays `Running` until its next probes
         // have made it unhealthy.
         if before < TaskState::Running {
+            self.run_post_start(&assigned.task, id, orders).await?;
             self.wait_until_healthy(assigned, id, orders).await?;
         }
         let ports = self.follow_ports(task, id, orders.clone(), before == TaskState::Running);

@@ -10,6 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use serde_json::Value;
+use shoal_model::hooks::HookPoint;
 
 /// Fields that are emptied wherever they are. `Test` is a health check's command, and the options of
 /// volumes and log drivers have passwords and tokens.
@@ -48,7 +49,13 @@ fn without_command(event: &mut Value) {
 fn redact(parent: &str, value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| redact(parent, item)),
-        Value::Object(fields) if !USER_MAPS.contains(&parent) => {
+        Value::Object(labels) if USER_MAPS.contains(&parent) => {
+            // Hooks have commands and variables.
+            for point in HookPoint::ALL {
+                labels.remove(point.label());
+            }
+        }
+        Value::Object(fields) => {
             for (key, value) in fields {
                 let is_hidden = HIDDEN.contains(&&**key) || HIDDEN_BELOW.contains(&(parent, key));
                 match value {

@@ -64,14 +64,35 @@ fn what_is_not_applied_is_named_and_a_lost_protection_has_its_reason() {
     for (keys, expected) in [
         ("network_mode: 'service:db', hostname: h", "hostname is not applied"),
         ("security_opt: [apparmor=strict]", "apparmor=strict is not applied"),
-        ("pre_stop: [{ command: x }]", "services.web.pre_stop is not applied"),
         ("secrets: [{ source: k, mode: 440 }]", "is the mode 0670; did you mean 0440?"),
     ] {
         assert!(with(keys).unwrap().0.warnings.concat().contains(expected), "{keys}");
     }
-    for keys in ["runtime: runsc", "pre_start: [{}]", "volumes: [{ type: image }]"] {
+    for keys in [
+        "runtime: runsc",
+        "pre_start: [{}]",
+        "volumes: [{ type: image }]",
+        "post_start: [{ command: x, privileged: true }]",
+    ] {
         assert!(with(keys).unwrap_err().contains("cannot work: "), "{keys}");
     }
+}
+
+#[test]
+fn hooks_become_labels_of_the_containers() {
+    let keys = "privileged: true, pre_stop: [], post_start: [{ command: 'chown \"a b\"', user: 0 }, \
+                { command: [warm], environment: [A=1, UNSET], working_dir: /srv, privileged: true }]";
+    let web = with(keys).unwrap().0.services["web"].clone();
+    let labels = &web["TaskTemplate"]["ContainerSpec"]["Labels"];
+    let hooks: Value =
+        serde_json::from_str(labels[shoal_labels::POST_START].as_str().unwrap()).unwrap();
+    let expected = json!([
+        { "Command": ["chown", "a b"], "User": "0" },
+        { "Command": ["warm"], "Env": ["A=1"], "WorkingDir": "/srv" },
+    ]);
+    assert_eq!(hooks, expected);
+    assert!(labels[shoal_labels::PRE_STOP].is_null());
+    assert!(with("pre_stop: [{ user: root }]").unwrap_err().contains("pre_stop: a hook needs a"));
 }
 
 #[test]

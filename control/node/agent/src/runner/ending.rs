@@ -47,10 +47,13 @@ impl RunnerContext {
                     tracing::debug!(task, "drained a task");
                 }
                 let order = orders.borrow().clone();
-                tokio::join!(
-                    self.stop_within(container, stop_timeout(&order)),
-                    self.forbid_restart(&order)
-                );
+                let grace = stop_timeout(&order);
+                if let Order::Assigned(assigned) = &order
+                    && let Some(id) = container.filter(|id| self.runs(id))
+                {
+                    self.run_pre_stop(&assigned.task, id, grace).await;
+                }
+                tokio::join!(self.stop_within(container, grace), self.forbid_restart(&order));
                 (TaskState::Shutdown, "shutdown", None)
             }
             Stop::Unhealthy => {
