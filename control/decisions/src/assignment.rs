@@ -6,7 +6,7 @@ use crate::relays::{Reach, relays};
 use crate::{
     serving::is_backend,
     spec::{network_of, node_local_networks},
-    volumes::own_volumes,
+    volumes::own_named_volumes,
 };
 use ipnetwork::IpNetwork;
 use sha2::{Digest as _, Sha256};
@@ -158,7 +158,7 @@ pub(crate) fn assigned_task(state: &State, task: &Task) -> AssignedTask {
             .collect(),
         registry_auth: registry_auth(service, task).cloned(),
         image_id: image_id(service, task).cloned(),
-        own_volumes: service.map(|service| own_volumes(service, task)).unwrap_or_default(),
+        own_volumes: service.map(|service| own_named_volumes(service, task)).unwrap_or_default(),
     }
 }
 
@@ -249,7 +249,7 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
     let of_job = (made_by, job_iteration, assigned_generic_resources, host_ports, host_addresses);
     let image = image_id(service, task);
     let of_others = (service_name(service, name), labels, on, registry_auth(service, task), image);
-    let volumes = (service.map(|service| own_volumes(service, task)), empty_volumes);
+    let volumes = (service.map(|service| own_named_volumes(service, task)), empty_volumes);
     let mut hasher = Hashing(DefaultHasher::new());
     serde_json::to_writer(&mut hasher, &(of_task, of_job, of_others, volumes, lacks_addresses))
         .expect("it has text keys and plain values only");

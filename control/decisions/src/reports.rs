@@ -87,7 +87,8 @@ fn truncate_texts(mut status: TaskStatus) -> TaskStatus {
     }
     if let Some(container) = &mut status.container {
         container.anonymous_volumes.truncate(MAX_ANONYMOUS_VOLUMES);
-        for path in &mut container.anonymous_volumes {
+        container.written_volumes.truncate(MAX_ANONYMOUS_VOLUMES);
+        for path in container.anonymous_volumes.iter_mut().chain(&mut container.written_volumes) {
             *path = format!("{path:.MAX_ANONYMOUS_PATH$}");
         }
     }

@@ -58,12 +58,12 @@ pub mod usage;
 pub(crate) use choice::pass_to_standby;
 pub use choice::{VolumeError, choose_copy, current_volumes, strand_volumes, volume_copies};
 pub(crate) use claims::{
-    ClaimEdits, claimed_node, current as current_claims, has_data, is_missing, is_tied,
-    of_service as claim_of_service,
+    ClaimEdits, claimed_node, current as current_claims, has_data, is_apart_from_data, is_missing,
+    is_tied, of_service as claim_of_service,
 };
 pub(crate) use mounts::{
-    local_volumes, mounts_data, mounts_volumes, own_volumes, owned_by_slot, writes_remote_storage,
-    written_volumes,
+    local_volumes, may_have_data, mounts_data, mounts_volumes, own_named_volumes, own_volumes,
+    owned_by_slot, writes_remote_storage, written_volumes,
 };
 pub use placement::suitable_nodes;
 pub(crate) use placement::{Constraints, Placement, Volumes, Wait};

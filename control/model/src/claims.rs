@@ -144,6 +144,12 @@ impl Claims {
         rest.take_while(move |(name, _)| *name == first.0).map(|(_, node)| node.as_str())
     }
 
+    pub(crate) fn volumes_with_prefix(&self, prefix: &str) -> impl Iterator<Item = &str> + use<'_> {
+        let first = (prefix.to_owned(), String::new());
+        let names = self.volumes.range(&first..).map(|(name, _)| name.as_str());
+        names.take_while(move |name| name.starts_with(&first.0))
+    }
+
     fn update_volumes(&mut self, old: Option<&Node>, new: Option<&Node>) {
         if old.map(|node| &node.volume_claims) == new.map(|node| &node.volume_claims) {
             return;

@@ -147,6 +147,9 @@ pub struct ContainerStatus {
     /// The paths of its writable anonymous volumes. Only its node knows the ones of its image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub anonymous_volumes: Vec<String>,
+    /// The names of the kept ones among them that have been written.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub written_volumes: Vec<String>,
     /// Ports of its node that lead to it while it runs (publish mode `host`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "crate::port_ranges::list")]

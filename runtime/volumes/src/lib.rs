@@ -38,6 +38,7 @@ pub mod testserver;
 mod volume;
 mod volumes;
 mod within;
+mod written;
 
 pub use error::VolumeError;
 pub use events::VolumeEvent;

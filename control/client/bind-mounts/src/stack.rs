@@ -6,7 +6,9 @@ use crate::{
 };
 use shoal_common::clean_path;
 use shoal_files::FileIdentity;
-use shoal_labels::{Binds, LabelMap as _, RUN_OF, STANDBY, VOLUME_COPIES, VolumeCopies, word};
+use shoal_labels::{
+    ANONYMOUS, Binds, LabelMap as _, RUN_OF, STANDBY, VOLUME_COPIES, VolumeCopies, word,
+};
 use shoal_model::{
     binds::{bind_source, is_system_path, mounts_of},
     data::{DataId, Naming},
@@ -175,7 +177,7 @@ impl Stack {
                 .extend(service.mounts().iter().filter_map(bound_directory).map(str::to_owned));
             request.services.insert(service.name.clone(), service.template.clone());
             request.wants_engines |= self.has_new_mounts(service);
-            if !service.mounts().is_empty() {
+            if !service.mounts().is_empty() || service.deployed_label(ANONYMOUS).is_some() {
                 let mut spec = service.outline.clone();
                 if !self.data_with_one_copy(service).is_empty() {
                     let one = VolumeCopies::One.as_str().to_owned();

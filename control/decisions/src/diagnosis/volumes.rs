@@ -3,7 +3,7 @@ use super::{finding, nodes::selector, plural, services::is_stopped};
 use crate::{
     copies::during_outage,
     volumes::{
-        Volumes, Wait, dangers, generations, losses::Held, mounts_data, moves, one_copy,
+        Volumes, Wait, dangers, generations, losses::Held, may_have_data, moves, one_copy,
         own_volumes,
     },
 };
@@ -30,7 +30,7 @@ pub(super) fn unavailable(
     let severity = if stopped { Severity::Critical } else { Severity::Warning };
     let what = format!("{} cannot start: {}", plural(waits.len(), "task"), wait.what);
     let object = format!("service {}", service.name());
-    let remedy = during_outage(state, &own_volumes(service, first));
+    let remedy = during_outage(state, &own_volumes(state, service, first));
     let remedy = remedy.unwrap_or_else(|| wait.remedy.clone());
     let found = finding(severity, Fault::VolumeUnavailable, &object, what, remedy);
     Some(Finding { since: Some(first.meta.created), ..found })
@@ -142,6 +142,6 @@ pub(super) fn failed_moves(state: &State) -> impl Iterator<Item = Finding> {
 }
 
 fn with_volumes<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Task> {
-    let mounts = service.spec.task_template.as_ref().is_some_and(mounts_data);
+    let mounts = service.spec.task_template.as_ref().is_some_and(|it| may_have_data(service, it));
     mounts.then(|| state.tasks_of_service(&service.id)).into_iter().flatten()
 }

@@ -280,6 +280,16 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// Stops the task so that its slot can go to another node. That uses up no restart attempt.
+    pub(super) fn stop_for_move(&mut self, task: &Task) {
+        let now = self.now;
+        self.change(task, |task| {
+            task.desired = TaskState::Shutdown;
+            task.times.stop_requested = Some(now);
+            task.times.stopped_for_move = true;
+        });
+    }
+
     /// Removes the task: at once if it cannot be running, else after its end. A node that is down
     /// may still run it, so it keeps its addresses until the node reports or the task is orphaned.
     pub(super) fn remove(&mut self, task: &Task, reason: &'static str) {
@@ -357,7 +367,7 @@ impl<'a> Plan<'a> {
     /// Whether the task's node is removed, drained, or silent for too long.
     pub(super) fn is_lost(&self, task: &Task) -> bool {
         let service = self.state.services.get(&task.service_id);
-        let is_gone = |node: &Node| match moves::awaits_move(service, task, node) {
+        let is_gone = |node: &Node| match moves::awaits_move(self.state, service, task, node) {
             true => has_lost(service, node),
             false => is_invalid(service, node),
         };

@@ -14,7 +14,7 @@ use super::{
     restart, slots, stop_wait,
     updater::Settings,
 };
-use crate::port_swaps;
+use crate::{port_swaps, volumes::is_apart_from_data};
 use shoal_model::{
     MadeBy, NodeState, Service, Task, TaskState, Timestamp, UpdateState, UpdateStatus,
     bugs::{self, Bug},
@@ -72,6 +72,9 @@ pub(super) fn reconcile_slot<'a>(
             plan.retire(task, "its node is down, drained or removed");
             restart(plan, service, slot_id, task, slot);
         }
+    } else if task.desired == TaskState::Ready && is_apart_from_data(plan.state, service, task) {
+        tracing::debug!(task = task.id, "a waiting task is placed again, beside its slot's data");
+        plan.stop_for_move(task);
     } else if let Some(reason) = handover::dead_end(plan, task) {
         plan.retire(task, reason);
         restart(plan, service, slot_id, task, slot);
@@ -308,6 +311,7 @@ impl Plan<'_> {
 
     fn may_start(&mut self, task: &Task, slot: &[&Task]) -> bool {
         if self.state.awaits_handover(task)
+            || self.claims.concern(&task.service_id)
             || task.lacks_addresses
             || !port_swaps::holders(self.state, task).is_empty()
         {

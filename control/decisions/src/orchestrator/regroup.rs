@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 /// `grouped` has the ids of all services that are in a group.
 pub(super) fn regroup(plan: &mut Plan<'_>, grouped: &BTreeSet<String>) {
     let state = plan.state;
-    let now = plan.now;
     let volumes = Volumes::of(state);
     let groups = Groups::of(state);
     let all = by_group(grouped.iter().filter_map(|id| state.services.get(id)));
@@ -24,12 +23,9 @@ pub(super) fn regroup(plan: &mut Plan<'_>, grouped: &BTreeSet<String>) {
                     && groups.is_misplaced(&volumes, service, task)
             })
         });
-        let Some(task) = misplaced else { continue };
-        plan.change(task, |task| {
-            task.desired = TaskState::Shutdown;
-            task.times.stop_requested = Some(now);
-            task.times.stopped_for_move = true;
-        });
+        if let Some(task) = misplaced {
+            plan.stop_for_move(task);
+        }
     }
 }
 

@@ -1,19 +1,59 @@
 //! Anonymous volumes that pass from a task to its successor.
 //!
-//! They are not claimed. Many images declare a `VOLUME` for a mere cache, and their tasks must still
-//! leave a node that is down or drained.
+//! One is claimed like a named volume once a task reports that it has been written. Many images declare
+//! a `VOLUME` that stays unused, and their tasks must still leave a node that is down or drained.
 use crate::filters::Filters;
+use shoal_common::clean_path;
 use shoal_labels::ANONYMOUS_OF;
 use shoal_model::{
     Availability, Change, Mode, Node, NodeState, Service, State, Task, TaskState,
-    data::{AnonymousOwner, DataId, FORMER_OWNERS, FormerOwner, LAST_SLOTS, NodeId, SlotNodes},
-    docker::ServiceSpec,
+    binds::mounts_of,
+    data::{
+        AnonymousOwner, DataId, FORMER_OWNERS, FormerOwner, LAST_SLOTS, NodeId, SlotNodes,
+        StorageKind,
+    },
+    docker::{ServiceSpec, TaskSpec},
     stack_in,
 };
 use std::collections::BTreeSet;
 
 pub(crate) fn are_kept(service: &Service) -> bool {
     AnonymousOwner::kept_by(service).is_some()
+}
+
+/// The claimed volumes that a slot's tasks get if they have this template.
+pub(super) fn claimed(
+    state: &State,
+    service: &Service,
+    template: &TaskSpec,
+    slot: u64,
+) -> Vec<DataId> {
+    let Some(owner) = AnonymousOwner::kept_by(service) else { return Vec::new() };
+    mounted(&owner, template, slot, state.claimed_with_prefix(&owner.slot_prefix(slot)))
+}
+
+/// The volumes that the task's node has reported as written.
+pub(super) fn written(service: &Service, task: &Task) -> Vec<DataId> {
+    let names = task.status.container.iter().flat_map(|container| &container.written_volumes);
+    let Some(owner) = AnonymousOwner::kept_by(service) else { return Vec::new() };
+    mounted(&owner, &task.spec, task.slot, names.map(String::as_str).collect())
+}
+
+/// Those of the names that are the slot's volumes, unless another mount has taken their place.
+fn mounted(
+    owner: &AnonymousOwner,
+    template: &TaskSpec,
+    slot: u64,
+    names: Vec<&str>,
+) -> Vec<DataId> {
+    let is_replaced = |name: &str| {
+        let others = mounts_of(template).iter();
+        let others = others.filter(|mount| StorageKind::of(mount) != StorageKind::Anonymous);
+        let mut targets = others.filter_map(|mount| mount.target.as_deref());
+        targets.any(|target| owner.volume(slot, &clean_path(target)).as_str() == name)
+    };
+    let own = names.into_iter().filter(|name| name.starts_with(&owner.slot_prefix(slot)));
+    own.filter(|name| !is_replaced(name)).map(DataId::parse).collect()
 }
 
 /// Whether a node has one of the owner's volumes, or has lost one.
@@ -151,8 +191,9 @@ pub(super) fn home<'a>(state: &'a State, task: &Task) -> Option<&'a Node> {
     holder(state, service, task.slot).filter(|node| can_stay(state, task, node))
 }
 
-/// The node whose anonymous volumes of this slot were used last. Without tasks, a live one wins.
-/// A node that has lost them counts too, because the task would start empty anywhere else.
+/// The node whose anonymous volumes of this slot are claimed, or else were used last. Without tasks,
+/// a live one wins. A node that has lost them counts too, because the task would start empty anywhere
+/// else.
 pub(crate) fn holder<'a>(state: &'a State, service: &Service, slot: u64) -> Option<&'a Node> {
     let prefix = AnonymousOwner::of(service).slot_prefix(slot);
     let recorded = last_slots(state, service).remove(&slot);
@@ -160,6 +201,7 @@ pub(crate) fn holder<'a>(state: &'a State, service: &Service, slot: u64) -> Opti
         let on_node = state.tasks_of_node(&node.id);
         let of_slot = on_node.filter(|it| it.service_id == service.id && it.slot == slot);
         (
+            node.volume_claims.iter().any(|claim| claim.volume.starts_with(&prefix)),
             of_slot.map(|earlier| earlier.meta.created).max(),
             node.status.state != NodeState::Down,
             has_prefix(node, &prefix),

@@ -77,7 +77,8 @@ pub fn choose_copy<'a>(
     let waits = |(_, task): &&(&Service, &Task)| {
         task.awaits_scheduling() && volumes.wait(task).is_some_and(|wait| !wait.remedy.is_empty())
     };
-    let owns = |service, task| mounts::own_volumes(service, task).iter().any(|name| name == volume);
+    let owns =
+        |service, task| mounts::own_volumes(state, service, task).iter().any(|name| name == volume);
     let suits = |service| node.is_none_or(|node| Constraints::of(service).admit(node));
     let waiting = users
         .iter()
@@ -101,7 +102,7 @@ pub fn choose_copy<'a>(
     };
     // The id of a node, or the host name of a removed one.
     let awaited = waiting.and_then(|(service, task)| {
-        let mounted = *mounts::of_slot(service, &task.spec, task.slot).get(volume)?;
+        let mounted = *mounts::of_task(state, service, task).get(volume)?;
         let Some(home) = volumes.home(service, task, volume, mounted) else {
             // It has no claim yet, and other services keep theirs.
             let is_first = mounted.is_owned_by(service) || copies.dispute_of(chosen).is_some();
@@ -206,8 +207,7 @@ pub(super) fn users<'a>(
 ) -> impl Iterator<Item = (&'a Service, &'a Task)> {
     state.services.values().flat_map(move |service| {
         let wanted = state.tasks_of_service(&service.id).filter(|task| task.is_wanted());
-        let mounts =
-            move |t: &&Task| mounts::of_slot(service, &t.spec, t.slot).contains_key(volume);
+        let mounts = move |t: &&Task| mounts::of_task(state, service, t).contains_key(volume);
         wanted.filter(mounts).map(move |task| (service, task))
     })
 }
@@ -221,7 +221,7 @@ fn node_for_empty<'a>(
     volume: &str,
     now: Timestamp,
 ) -> Result<&'a Node, VolumeError> {
-    let others = mounts::of_slot(service, &task.spec, task.slot).into_keys();
+    let others = mounts::of_task(state, service, task).into_keys();
     let others: Vec<String> = others.map(String::from).filter(|name| name != volume).collect();
     let rank = |node: &&Node| {
         let claimed = |name: &&String| !VolumeClaim::on(&node.volume_claims, name).is_empty();

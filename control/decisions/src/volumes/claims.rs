@@ -2,10 +2,15 @@
 use super::{
     anonymous,
     generations::{self, Copies},
-    mounts::{self, mounts_data, own_volumes},
+    mounts::{self, may_have_data, own_volumes},
 };
-use shoal_model::{Change, Node, NodeState, Object, Service, State, Task, TaskState, VolumeClaim};
-use std::{cmp::Reverse, collections::BTreeMap};
+use shoal_model::{
+    Change, Node, NodeState, Object, Service, State, Task, TaskState, VolumeClaim, data::DataId,
+};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// Maximum size of a node's claims, bytes of JSON: some thousand. It leaves room for the node's
 /// description in a proposal. Further volumes are found only by the history of their tasks.
@@ -36,7 +41,7 @@ pub(crate) fn of_service<'a>(
 
 /// The nodes of the claims on the task's own volumes; `None` for one that was removed.
 fn own_claims<'a>(state: &'a State, service: &Service, task: &Task) -> Vec<Option<&'a Node>> {
-    let volumes = own_volumes(service, task);
+    let volumes = own_volumes(state, service, task);
     volumes.iter().filter_map(|name| of_service(state, service, name)).map(|(_, n)| n).collect()
 }
 
@@ -44,7 +49,7 @@ fn own_claims<'a>(state: &'a State, service: &Service, task: &Task) -> Vec<Optio
 /// claimed or is on its node.
 pub(crate) fn has_data(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.occupied_node().and_then(|id| state.nodes.get(id));
-    let mut volumes = mounts::of_slot(service, &task.spec, task.slot);
+    let mut volumes = mounts::of_task(state, service, task);
     volumes.retain(|_, volume| volume.is_exclusive_to(service));
     anonymous::are_with(state, service, task)
         || volumes.keys().any(|name| {
@@ -64,7 +69,7 @@ pub(crate) fn claimed_node<'a>(
 
 /// Whether the task has to stay with a volume: its own, or one that it shares with its owner.
 pub(crate) fn is_tied(state: &State, service: &Service, task: &Task) -> bool {
-    let mut volumes = mounts::of_slot(service, &task.spec, task.slot).into_iter();
+    let mut volumes = mounts::of_task(state, service, task).into_iter();
     anonymous::are_with(state, service, task)
         || volumes.any(|(name, volume)| {
             let binds = |(claim, _): &Claim<'_>| has_owner(state, &claim.service, &name);
@@ -100,7 +105,7 @@ pub(super) fn is_live(task: &Task) -> bool {
 /// So if it has none for a container's volume, the content is not on that node.
 pub(super) fn uses<'a>(state: &'a State, service: &'a Service) -> BTreeMap<String, Use<'a>> {
     let mut best: BTreeMap<String, (_, Use<'a>)> = BTreeMap::new();
-    if !service.spec.task_template.as_ref().is_some_and(mounts_data) {
+    if !service.spec.task_template.as_ref().is_some_and(|it| may_have_data(service, it)) {
         return BTreeMap::new();
     }
     for task in state.tasks_of_service(&service.id) {
@@ -110,14 +115,15 @@ pub(super) fn uses<'a>(state: &'a State, service: &'a Service) -> BTreeMap<Strin
         let ran = task.times.running.is_some() || status.container.is_some();
         let begins = task.desired <= TaskState::Running
             && (status.state < TaskState::Ready || status.state == TaskState::Rejected && !ran);
-        for name in own_volumes(service, task) {
+        for name in own_volumes(state, service, task) {
             // A run must not tie down a volume of which each replica has its own copy.
             let origin = service.run_of().filter(|origin| state.service_named(origin).is_some());
             if origin.is_some_and(|origin| !has_owner(state, origin, &name)) {
                 continue;
             }
             let has = |node: &Node| node.has_volume(&name) || ran && node.has_unreported_volumes();
-            let made = (live || ran) && node.is_some_and(has);
+            let counts = |node: &Node| has(node) && has_content(service, task, node, &name);
+            let made = (live || ran) && node.is_some_and(counts);
             if !made && !begins {
                 continue;
             }
@@ -135,6 +141,25 @@ pub(super) fn uses<'a>(state: &'a State, service: &'a Service) -> BTreeMap<Strin
     best.into_iter().map(|(name, (_, used))| (name, used)).collect()
 }
 
+/// A successor that was placed too early creates an empty anonymous volume, which is no copy.
+fn has_content(service: &Service, task: &Task, node: &Node, volume: &str) -> bool {
+    let data = DataId::parse(volume);
+    !matches!(data, DataId::Anonymous(_))
+        || !VolumeClaim::on(&node.volume_claims, volume).is_empty()
+        || anonymous::written(service, task).contains(&data)
+}
+
+/// Whether the task is on another node than an anonymous volume that its slot has written since the
+/// task was placed.
+pub(crate) fn is_apart_from_data(state: &State, service: &Service, task: &Task) -> bool {
+    let Some(own_node) = task.occupied_node() else { return false };
+    let volumes = anonymous::claimed(state, service, &task.spec, task.slot);
+    let mut claims = volumes.iter().filter_map(|name| of_service(state, service, name));
+    claims.any(|(claim, node)| {
+        node.is_some_and(|node| node.id != own_node && !has_lapsed(state, claim, node))
+    })
+}
+
 /// Whether a volume that was on the node is gone.
 pub(crate) fn is_missing(claim: &VolumeClaim, node: &Node) -> bool {
     claim.seen && !node.has_volume(&claim.volume) && !node.has_unreported_volumes()
@@ -150,7 +175,8 @@ pub(super) fn has_lapsed(state: &State, claim: &VolumeClaim, node: &Node) -> boo
         // A restored state may lack the start of a task that has run since, and its node then
         // reports only the end.
         (task.times.running.is_some() || task.status.state != TaskState::Rejected)
-            && service.is_some_and(|service| own_volumes(service, task).contains(&claim.volume))
+            && service
+                .is_some_and(|service| own_volumes(state, service, task).contains(&claim.volume))
     };
     // A host path can be forgotten, unless backups can bring it back.
     let is_needed = |service: &Service| {
@@ -166,11 +192,10 @@ pub(super) fn has_lapsed(state: &State, claim: &VolumeClaim, node: &Node) -> boo
 }
 
 /// Whether a conversion has taken the claim from the service, and only its history has the volume.
-fn is_released(service: &Service, task: &Task, node: &Node, volume: &str) -> bool {
+fn is_released(state: &State, service: &Service, task: &Task, node: &Node, volume: &str) -> bool {
     !is_live(task)
         && VolumeClaim::on(&node.volume_claims, volume).iter().any(|claim| claim.service.is_empty())
-        && !mounts::of_slot(service, &task.with_current_spec(service).spec, task.slot)
-            .contains_key(volume)
+        && !mounts::of_task(state, service, &task.with_current_spec(service)).contains_key(volume)
 }
 
 /// Changed claims, by node. Each node is changed once, whatever the number of its claims.
@@ -178,12 +203,19 @@ fn is_released(service: &Service, task: &Task, node: &Node, volume: &str) -> boo
 pub(crate) struct ClaimEdits {
     nodes: BTreeMap<String, Node>,
     count: usize,
+    /// The ids of the services that have got a claim on an anonymous volume.
+    with_new_data: BTreeSet<String>,
 }
 
 impl ClaimEdits {
     /// Number of edits so far.
     pub(crate) fn count(&self) -> usize {
         self.count
+    }
+
+    /// Whether the edits may put the service's data on another node than its waiting tasks.
+    pub(crate) fn concern(&self, service_id: &str) -> bool {
+        self.with_new_data.contains(service_id)
     }
 
     pub(crate) fn into_changes(self) -> Vec<Change> {
@@ -210,7 +242,7 @@ impl ClaimEdits {
             if service.run_of().is_some() && is_taken() {
                 continue;
             }
-            if !is_due || is_released(service, used.task, node, &volume) {
+            if !is_due || is_released(state, service, used.task, node, &volume) {
                 continue;
             }
             let mut generation = 0;
@@ -223,7 +255,11 @@ impl ClaimEdits {
                     generation = copies.next();
                 }
             }
-            self.claim(state, node, &volume, service.claimant(), generation);
+            if self.claim(state, node, &volume, service.claimant(), generation)
+                && matches!(DataId::parse(&volume), DataId::Anonymous(_))
+            {
+                self.with_new_data.insert(service.id.clone());
+            }
         }
     }
 

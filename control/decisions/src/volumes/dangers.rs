@@ -4,7 +4,7 @@
 //! warnings, because Docker's client cannot consent. `shoal stack deploy` gets the same dangers in
 //! advance, and stops unless the operator consents.
 use super::{
-    Constraints, Wait, claims, host_paths,
+    Constraints, Wait, anonymous, claims, host_paths,
     mounts::{self, Mounted},
     one_copy,
     other_stacks::OtherStacks,
@@ -14,7 +14,7 @@ use crate::{
     diagnosis::{list, nodes::selector},
     protection::Omission,
 };
-use shoal_labels::{VOLUME_COPIES, VolumeCopies};
+use shoal_labels::{Anonymous, VOLUME_COPIES, VolumeCopies};
 use shoal_model::{
     Node, RecordError, Service, State, Timestamp,
     binds::overlap,
@@ -80,10 +80,10 @@ pub(super) fn wait(state: &State, service: &Service, volume: &DataId) -> Option<
 
 /// The warnings for a specification that the leader accepts.
 pub fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
-    if !spec.task_template.as_ref().is_some_and(mounts::mounts_data) {
+    let service = as_service(state, spec.clone());
+    if !spec.task_template.as_ref().is_some_and(|it| mounts::may_have_data(&service, it)) {
         return Vec::new();
     }
-    let service = as_service(state, spec.clone());
     let mut dangers = of_placement(state, &service, None);
     match OtherStacks::of(state) {
         Ok(others) => dangers.extend(others.dangers(&service)),
@@ -151,17 +151,28 @@ fn as_service(state: &State, spec: ServiceSpec) -> Service {
 
 /// With `owners`, the stack's present services do not count, because the deployment may remove them.
 fn of_placement(state: &State, wanted: &Service, owners: Option<&Owners>) -> Vec<Danger> {
-    let template = wanted.spec.task_template.as_ref().filter(|task| mounts::mounts_volumes(task));
+    let Some(template) = &wanted.spec.task_template else { return Vec::new() };
+    let present = state.service_named(wanted.name());
+    let mut written: BTreeSet<DataId> = BTreeSet::new();
+    if let Some(present) = present
+        && !Anonymous::Renew.is_in(&wanted.spec.labels)
+        && !mounts::is_stopped(wanted)
+    {
+        for task in state.tasks_of_service(&present.id).filter(|task| task.is_wanted()) {
+            written.extend(anonymous::claimed(state, present, template, task.slot));
+        }
+    }
     let is_judged = wanted.run_of().is_none() && one_copy::asked(&wanted.spec).is_ok();
-    let Some(template) = template.filter(|_| is_judged) else { return Vec::new() };
-    let change = Change {
-        state,
-        wanted,
-        owners,
-        present: state.service_named(wanted.name()),
-        suitable: suitable_nodes(state, template),
-    };
+    if !is_judged || written.is_empty() && !mounts::mounts_volumes(template) {
+        return Vec::new();
+    }
+    let change =
+        Change { state, wanted, owners, present, suitable: suitable_nodes(state, template) };
     let mut dangers = Vec::new();
+    for volume in &written {
+        let node = change.current_copy(volume);
+        dangers.extend(node.and_then(|node| change.waits(volume, node, Mounted::OF_ONE_SLOT)));
+    }
     for (volume, mounted) in mounts::with_data(wanted) {
         let danger = change.danger(&volume, mounted);
         tracing::debug!(service = wanted.name(), %volume, ?danger, "checked a change of placement");

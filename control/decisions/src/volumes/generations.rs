@@ -245,7 +245,7 @@ pub fn stop_outdated(state: &State, now: Timestamp) -> Option<Vec<Change>> {
         for node in heard.filter(|node| copies.dispute_of(node).is_some_and(|it| it.is_certain)) {
             let mounts = |task: &&Task| {
                 state.services.get(&task.service_id).is_some_and(|service| {
-                    let mounted = mounts::of_slot(service, &task.spec, task.slot).remove(name);
+                    let mounted = mounts::of_task(state, service, task).remove(name);
                     mounted.is_some_and(|it| volumes.home(service, task, name, it).is_some())
                 })
             };

@@ -33,7 +33,7 @@ impl<'a> Held<'a> {
     pub(super) fn is_misplaced(&self, state: &State, volumes: &Volumes<'_>) -> bool {
         let task = self.task;
         let Some(service) = state.services.get(&task.service_id) else { return false };
-        mounts::of_slot(service, &task.spec, task.slot).into_iter().any(|(name, mounted)| {
+        mounts::of_task(state, service, task).into_iter().any(|(name, mounted)| {
             !task.empty_volumes.iter().any(|empty| empty == name.as_str())
                 && matches!(volumes.home(service, task, &name, mounted), Some(Home::MissingOn(_)))
         })

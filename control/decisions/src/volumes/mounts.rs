@@ -1,5 +1,5 @@
 //! The named volumes that a task mounts, as far as their content may be on one node only.
-use super::{host_paths, one_copy};
+use super::{anonymous, host_paths, one_copy};
 use crate::constraints::Constraint;
 use shoal_labels::VolumeCopies;
 use shoal_model::{
@@ -9,7 +9,7 @@ use shoal_model::{
 };
 use std::collections::BTreeMap;
 
-/// A named volume of the driver `local`, or a host path.
+/// A named volume of the driver `local`, a written anonymous volume, or a host path.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Mounted {
     pub(super) writable: bool,
@@ -22,6 +22,9 @@ pub(super) struct Mounted {
 }
 
 impl Mounted {
+    pub(super) const OF_ONE_SLOT: Mounted =
+        Mounted { writable: true, per_slot: true, exempt: false, together: false };
+
     /// Whether the tasks of this service claim it.
     pub(super) fn is_owned_by(self, service: &Service) -> bool {
         self.together || self.is_exclusive_to(service)
@@ -142,6 +145,27 @@ pub(super) fn of_slot(
     volumes
 }
 
+/// The same for a task, with its anonymous volumes that have data.
+pub(super) fn of_task(state: &State, service: &Service, task: &Task) -> BTreeMap<DataId, Mounted> {
+    let mut volumes = of_slot(service, &task.spec, task.slot);
+    volumes.extend(anonymous_of(state, service, task));
+    volumes
+}
+
+fn anonymous_of(state: &State, service: &Service, task: &Task) -> BTreeMap<DataId, Mounted> {
+    if service.mode().is_global() {
+        return BTreeMap::new();
+    }
+    let claimed = anonymous::claimed(state, service, &task.spec, task.slot);
+    let names = claimed.into_iter().chain(anonymous::written(service, task));
+    names.map(|name| (name, Mounted::OF_ONE_SLOT)).collect()
+}
+
+/// Whether a task of this template can have any volume whose copies matter.
+pub(crate) fn may_have_data(service: &Service, template: &docker::TaskSpec) -> bool {
+    mounts_data(template) || anonymous::are_kept(service)
+}
+
 /// Those of the first slot, by the service's present specification.
 pub(super) fn of_service(service: &Service) -> BTreeMap<DataId, Mounted> {
     let template = service.spec.task_template.as_ref();
@@ -150,9 +174,12 @@ pub(super) fn of_service(service: &Service) -> BTreeMap<DataId, Mounted> {
 
 /// Names of all local volumes that a task mounts, the disposable ones too.
 pub(crate) fn local_volumes(state: &State, task: &Task) -> Vec<String> {
-    let service = mounts_data(&task.spec).then(|| state.services.get(&task.service_id));
-    let volumes = service.flatten().map(|service| all(service, &task.spec, task.slot));
-    volumes.unwrap_or_default().into_keys().map(String::from).collect()
+    let Some(service) = state.services.get(&task.service_id) else { return Vec::new() };
+    let mut volumes = anonymous_of(state, service, task);
+    if mounts_data(&task.spec) {
+        volumes.extend(all(service, &task.spec, task.slot));
+    }
+    volumes.into_keys().map(String::from).collect()
 }
 
 /// Names of the volumes that the service's first task writes, alone or with others.
@@ -164,9 +191,18 @@ pub(crate) fn written_volumes(service: &Service) -> Vec<String> {
 }
 
 /// Names of the volumes that belong to the task.
-pub(crate) fn own_volumes(service: &Service, task: &Task) -> Vec<String> {
-    let volumes = of_slot(service, &task.spec, task.slot).into_iter();
-    volumes.filter(|(_, volume)| volume.is_owned_by(service)).map(|(name, _)| name.into()).collect()
+pub(crate) fn own_volumes(state: &State, service: &Service, task: &Task) -> Vec<String> {
+    owned(service, of_task(state, service, task))
+}
+
+/// Those of them that its specification names. They do not depend on the rest of the state.
+pub(crate) fn own_named_volumes(service: &Service, task: &Task) -> Vec<String> {
+    owned(service, of_slot(service, &task.spec, task.slot))
+}
+
+fn owned(service: &Service, mut volumes: BTreeMap<DataId, Mounted>) -> Vec<String> {
+    volumes.retain(|_, volume| volume.is_owned_by(service));
+    volumes.into_keys().map(String::from).collect()
 }
 
 /// The volumes of a slot that can get a standby and backups, by the service's present specification.

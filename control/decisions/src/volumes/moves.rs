@@ -191,7 +191,7 @@ pub(super) fn tasks_on_source<'a>(
 ) -> impl Iterator<Item = &'a Task> {
     state.tasks_of_node(&from.id).filter(|task| {
         state.services.get(&task.service_id).is_some_and(|service| {
-            mounts::of_slot(service, &task.spec, task.slot).keys().any(|name| one.has(name))
+            mounts::of_task(state, service, task).keys().any(|name| one.has(name))
         })
     })
 }
@@ -221,8 +221,13 @@ pub(super) fn is_switching(node: &Node, volume: &str) -> bool {
 }
 
 /// Whether a task stays on its drained node until its volume has moved.
-pub(crate) fn awaits_move(service: Option<&Service>, task: &Task, node: &Node) -> bool {
-    let volumes = |service| mounts::of_slot(service, &task.spec, task.slot).into_keys();
+pub(crate) fn awaits_move(
+    state: &State,
+    service: Option<&Service>,
+    task: &Task,
+    node: &Node,
+) -> bool {
+    let volumes = |service| mounts::of_task(state, service, task).into_keys();
     node.drains_volumes() && service.is_some_and(|s| volumes(s).any(|name| is_claimed(node, &name)))
 }
 
@@ -287,8 +292,7 @@ fn companions(state: &State, from: &Node, volume: &str) -> Vec<String> {
         if !all.insert(name.clone()) {
             continue;
         }
-        let of_tasks =
-            followers(state, from, &name).map(|(s, t)| mounts::of_slot(s, &t.spec, t.slot));
+        let of_tasks = followers(state, from, &name).map(|(s, t)| mounts::of_task(state, s, t));
         // A service that is scaled to 0 has no task to tell.
         let owners = VolumeClaim::on(&from.volume_claims, &name).iter();
         let of_owners =

@@ -4,7 +4,7 @@ use super::{
     claims::{self, Use, has_lapsed, has_owner, is_missing},
     generations::Copies,
     host_paths::formerly_kept,
-    mounts::{self, Mounted, mounts_data},
+    mounts::{self, Mounted, may_have_data},
 };
 use crate::{
     constraints::Constraint,
@@ -144,12 +144,16 @@ impl<'a> Volumes<'a> {
     /// Notes that the task was given this node, so that others follow it.
     pub(crate) fn place(&mut self, task: &'a Task, node: &'a Node) {
         self.groups.place(task, node);
-        let service = mounts_data(&task.spec).then(|| self.state.services.get(&task.service_id));
-        let Some(service) = service.flatten() else { return };
-        for name in mounts::own_volumes(service, task) {
+        let Some(service) = self.service_with_data(task) else { return };
+        for name in mounts::own_volumes(self.state, service, task) {
             let used = Use { service, task, node: Some(node), made: node.has_volume(&name) };
             self.placed.entry(name).or_default().push(used);
         }
+    }
+
+    fn service_with_data(&self, task: &Task) -> Option<&'a Service> {
+        let service = self.state.services.get(&task.service_id)?;
+        may_have_data(service, &task.spec).then_some(service)
     }
 
     /// The nodes that the task's volumes and its placement group allow.
@@ -164,7 +168,7 @@ impl<'a> Volumes<'a> {
                 return Placement::Waits(wait);
             }
         }
-        let placement = self.by_named_volumes(task);
+        let placement = self.by_claims(task);
         if matches!(placement, Placement::On(..) | Placement::Waits(_)) {
             return placement;
         }
@@ -177,13 +181,12 @@ impl<'a> Volumes<'a> {
         placement
     }
 
-    fn by_named_volumes(&self, task: &Task) -> Placement<'a> {
-        let service = mounts_data(&task.spec).then(|| self.state.services.get(&task.service_id));
-        let Some(service) = service.flatten() else { return Placement::Anywhere };
+    fn by_claims(&self, task: &Task) -> Placement<'a> {
+        let Some(service) = self.service_with_data(task) else { return Placement::Anywhere };
         let mut located: Vec<(DataId, &Node)> = Vec::new();
         let mut unclaimed = Vec::new();
         let mut lost: Vec<(String, DataId)> = Vec::new();
-        for (name, volume) in mounts::of_slot(service, &task.spec, task.slot) {
+        for (name, volume) in mounts::of_task(self.state, service, task) {
             let home = self.home(service, task, &name, volume);
             if let Some(Home::At(node) | Home::MissingOn(node)) = home
                 && let Some(dispute) = self.compare(&name).dispute_of(node)
@@ -339,7 +342,7 @@ impl<'a> Volumes<'a> {
     /// The volumes of a placed task whose current copy is on another node, with that node.
     pub(crate) fn elsewhere(&self, task: &Task) -> Vec<(DataId, &'a Node)> {
         let Some(service) = self.state.services.get(&task.service_id) else { return Vec::new() };
-        let volumes = mounts::of_slot(service, &task.spec, task.slot).into_iter();
+        let volumes = mounts::of_task(self.state, service, task).into_iter();
         let elsewhere = volumes.filter_map(|(name, volume)| {
             // Its own claim would hide those of the others.
             let claims = claims::current(self.state, &name).into_iter();

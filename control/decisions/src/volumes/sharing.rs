@@ -1,8 +1,8 @@
 //! The volumes and services that have to stay on one node, by the services' specifications. It also
 //! works for services without tasks, and for a node that was removed.
 use super::{
-    Constraints, claims,
-    mounts::{self, mounts_data},
+    Constraints, anonymous, claims,
+    mounts::{self, may_have_data},
 };
 use crate::groups::Groups;
 use shoal_model::{Node, Service, State};
@@ -89,15 +89,17 @@ impl<'a> Sharing<'a> {
 }
 
 fn slots<'a>(state: &State, service: &'a Service) -> Vec<Slot<'a>> {
-    let Some(template) = service.spec.task_template.as_ref().filter(|it| mounts_data(it)) else {
+    let template = service.spec.task_template.as_ref();
+    let Some(template) = template.filter(|it| may_have_data(service, it)) else {
         return Vec::new();
     };
     let named = |number: u64| -> Vec<String> {
         let all = mounts::of_slot(service, template, number).into_keys();
+        let all = all.chain(anonymous::claimed(state, service, template, number));
         all.filter(|data| data.abilities().can_be_copied).map(String::from).collect()
     };
     let mut distinct = BTreeSet::from([named(1)]);
-    if !distinct.contains(&named(2)) {
+    if !distinct.contains(&named(2)) || anonymous::are_kept(service) {
         distinct.extend(state.tasks_of_service(&service.id).map(|task| named(task.slot)));
     }
     distinct.into_iter().map(|volumes| Slot { service, volumes }).collect()

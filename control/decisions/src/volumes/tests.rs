@@ -7,6 +7,7 @@ mod restored;
 mod runs;
 mod shared;
 mod stacks;
+mod unnamed;
 
 use super::*;
 use crate::{

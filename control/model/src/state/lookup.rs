@@ -51,6 +51,14 @@ impl State {
         nodes.flat_map(|node| on(&node.volume_claims, Some(node))).chain(stranded).collect()
     }
 
+    /// The claimed volumes whose names begin with this. A name comes once for each node that claims it.
+    pub fn claimed_with_prefix(&self, prefix: &str) -> Vec<&str> {
+        let stranded = self.cluster.iter().flat_map(|cluster| &cluster.stranded_volumes);
+        let stranded = stranded.map(|claim| claim.volume.as_str());
+        let stranded = stranded.filter(|name| name.starts_with(prefix));
+        self.claims.volumes_with_prefix(prefix).chain(stranded).collect()
+    }
+
     /// All secrets or all configs, by id.
     pub fn dependencies(&self, kind: DependencyKind) -> &BTreeMap<String, Arc<Dependency>> {
         match kind {

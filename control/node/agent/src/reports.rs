@@ -48,6 +48,23 @@ impl Reports {
         }
     }
 
+    /// The anonymous volumes that a task's last status lists as written.
+    pub(crate) fn written_volumes(&self, task: &str) -> Vec<String> {
+        let container = self.get(task).and_then(|status| status.container);
+        container.map(|container| container.written_volumes).unwrap_or_default()
+    }
+
+    /// Queues the status of a task again if these differ.
+    pub(crate) fn set_written_volumes(&self, task: &str, names: Vec<String>) {
+        let Some(mut status) = self.get(task) else { return };
+        if let Some(container) = &mut status.container
+            && container.written_volumes != names
+        {
+            container.written_volumes = names;
+            self.report(task, status);
+        }
+    }
+
     /// Queues the status that a task had before the daemon restarted, unless it has one already.
     pub(crate) fn resume(&self, task: &str, status: &TaskStatus) {
         let mut inner = self.lock();

@@ -283,6 +283,7 @@ impl RunnerContext {
                 self.stop(Some(id)).await;
                 Err(failed(format!("its network interface cannot be restored: {error}")))
             }
+            never = self.follow_first_writes(&assigned.task.id, id) => match never {},
             never = self.follow_resolvers(&assigned.task.spec, id) => match never {},
             never = self.plane.follow_ipv4_servers(&assigned.task.id) => match never {},
         }
@@ -533,6 +534,7 @@ impl RunnerContext {
         let known = self.reports.get(task).and_then(|status| status.container);
         Some(ContainerStatus {
             anonymous_volumes: anonymous::paths(&info),
+            written_volumes: self.reports.written_volumes(task),
             id: info.id,
             hostname,
             pid,

@@ -1,8 +1,8 @@
 //! Anonymous and named volumes, as far as a cluster treats them differently from one host.
 use super::{Note, Planner, Weight};
-use crate::{Service, groups::bound_directory};
+use crate::{Service, groups::bound_directory, stack::target_of};
 use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, VOLUME_COPIES, VolumeCopies, word};
-use shoal_model::docker::MountType;
+use shoal_model::{data::StorageKind, docker};
 
 impl Planner<'_> {
     /// A deployed service keeps its behaviour: it may rely on a new image filling its volumes again.
@@ -11,20 +11,16 @@ impl Planner<'_> {
         // With `start-first`, two tasks would write the volume at once.
         let is_default = service.deployed.is_none() && !service.is_job && !service.starts_first;
         let value = given.or_else(|| is_default.then(|| "keep".to_owned()));
-        let outcome = if value.as_ref().is_some_and(|value| word(value) == "keep") {
-            "survives updates, but starts empty if the task has to leave its node; give it a name with \
-             `shoal volume convert` to prevent that"
-                .to_owned()
-        } else {
-            format!(
-                "starts empty in each new task; the service label {ANONYMOUS}=keep keeps what \
-                 later tasks write"
-            )
-        };
-        let volumes = service.mounts().iter().filter(|mount| mount.typ == Some(MountType::VOLUME));
-        for mount in volumes.filter(|mount| mount.source.as_deref().is_none_or(str::is_empty)) {
-            let target = mount.target.as_deref().unwrap_or_default();
-            let text = format!("{}: the anonymous volume at {target} {outcome}", service.name);
+        let is_kept = value.as_ref().is_some_and(|value| word(value) == "keep");
+        let is_anonymous =
+            |mount: &&docker::Mount| StorageKind::of(mount) == StorageKind::Anonymous;
+        for mount in service.mounts().iter().filter(|mount| !is_kept && is_anonymous(mount)) {
+            let text = format!(
+                "{}: the anonymous volume at {} starts empty in each new task; the service label \
+                 {ANONYMOUS}=keep keeps what later tasks write",
+                service.name,
+                target_of(mount)
+            );
             let weight =
                 if value.is_some() || service.is_job { Weight::Detail } else { Weight::Warning };
             self.plan.notes.push(Note { weight, text });

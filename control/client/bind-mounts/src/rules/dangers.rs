@@ -23,6 +23,11 @@ impl Guard<'_> {
             .iter()
             .filter(|danger| !facts.stack.skipped.contains(&danger.service))
         {
+            // The change has to be made, since the old constraints may forbid the volume's move.
+            if danger.kind == DangerKind::Waits {
+                self.note(Weight::Detail, danger.to_string());
+                self.plan.blocked.insert(danger.service.clone(), danger.to_string());
+            }
             let Some(used) = by_data.get(&[danger.service.as_str(), danger.data.as_str()]) else {
                 self.check_other_data(danger, uses);
                 continue;
@@ -40,13 +45,8 @@ impl Guard<'_> {
                     );
                     self.object_to_stack(edit, danger, stack, *is_removed);
                 }
-                // The change has to be made, since the old constraints may forbid the volume's move.
-                DangerKind::Waits => {
-                    self.note(Weight::Detail, danger.to_string());
-                    self.plan.blocked.insert(danger.service.clone(), danger.to_string());
-                }
                 DangerKind::Growth => self.note(Weight::Warning, danger.to_string()),
-                DangerKind::Shared => {}
+                DangerKind::Shared | DangerKind::Waits => {}
             }
         }
     }

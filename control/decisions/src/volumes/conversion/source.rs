@@ -134,7 +134,10 @@ pub(super) fn check_users<'a>(
     let source = &conversion.source;
     for service in state.services.values().filter(|_| source.abilities().is_managed) {
         let live = state.tasks_of_service(&service.id).filter(|task| claims::is_live(task));
-        let mut unnamed = live.filter(|task| !switch::mounts_source(&task.spec, conversion));
+        let mut unnamed = live.filter(|task| {
+            !switch::mounts_source(&task.spec, conversion)
+                && !switch::gets_anonymous(service, &task.spec, conversion)
+        });
         let is_named = service
             .spec
             .task_template

@@ -12,8 +12,9 @@ use shoal_manager::{clock, edit};
 use shoal_model::{
     State,
     backups::{Installed, Part, Place, RestoreRequest, Snapshot, volume_and_service},
+    data::anonymous_name,
 };
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 use tokio::time::timeout;
 
 /// Time for a node to report its new volumes.
@@ -137,6 +138,11 @@ impl Runner {
                 let command = format!("shoal volume use {volume} {host}");
                 return Ok(Some(format!("Tasks use this copy only after `{command}`.")));
             }
+        }
+        // Restored files have old times, so no task would report the volume as written.
+        if let Place::Anonymous { prefix, target, .. } = &step.place {
+            let volume = anonymous_name(prefix, Path::new(target));
+            self.manager.choose_volume(&volume, Some(node)).await?;
         }
         if there.rename.is_none() {
             edit::step(store, |state| Ok(backups::record_restored(state, series, node))).await?;

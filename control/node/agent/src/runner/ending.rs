@@ -90,7 +90,11 @@ impl RunnerContext {
         self.plane.forget_check_results(task);
         self.cut_off_sharers(task).await;
         let status = match container {
-            Some(id) => self.status_of(task, id).await,
+            Some(id) => {
+                // Some servers, such as Redis, may first write when they stop.
+                let written_volumes = self.written_volumes(task, id).await;
+                self.status_of(task, id).await.map(|own| ContainerStatus { written_volumes, ..own })
+            }
             None => None,
         };
         self.report(task, state, message, failure, status);
