@@ -12,6 +12,7 @@
 //! | `policy` | what the labels ask for |
 //! | `groups` | the volumes that labels want copied, and the nodes that suit them |
 //! | `pairs` | the leader's changes of pairs, and the steps of a takeover |
+//! | `shared` | pairs without a copy, which lease shared storage |
 //! | `directions` | what the leader tells a node |
 //! | `former` | when a copy may be overwritten or deleted |
 //! | `node` | which directions a node follows, and when it grants a lease |
@@ -23,6 +24,7 @@ mod groups;
 mod node;
 mod pairs;
 mod policy;
+mod shared;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -33,6 +35,8 @@ pub use former::is_replaced;
 pub use node::{LEASE, StandbyNode};
 pub use pairs::{plan, plan_at, take_over};
 pub use policy::check_labels;
+pub use shared::plan_storage_leases;
+pub(crate) use shared::will_be_stopped;
 
 use shoal_model::{
     Node, NodeState, State,

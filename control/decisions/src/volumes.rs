@@ -27,6 +27,7 @@
 //! | `conversion` | the steps by which any data becomes a named volume |
 //! | `generations` | finds claims that are behind the copies, as after a restore |
 //! | `sharing` | the volumes and services that have to stay on one node |
+//! | `sole_writers` | tasks whose successor on shared storage has to wait for their end |
 //! | `succession` | whether a service has the data that a removed one had |
 //! | `standing` | whether a standalone container may mount a node's copy, and a user delete it |
 //! | `starts` | what a node checks before it starts a task on its volumes |
@@ -47,6 +48,7 @@ pub(crate) mod other_stacks;
 mod placement;
 mod programs;
 pub(crate) mod sharing;
+pub(crate) mod sole_writers;
 mod standing;
 pub mod starts;
 pub(crate) mod succession;

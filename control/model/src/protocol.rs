@@ -48,6 +48,11 @@ impl ProtocolLevel {
         self.0 < Self::PREVIOUS.0
     }
 
+    /// Whether a node of this level can be in a pair for shared storage.
+    pub fn leases_shared_storage(self) -> bool {
+        self.0 >= 8
+    }
+
     /// The release with this level, such as `0.6.0`.
     pub fn release(self) -> String {
         format!("0.{}.0", self.0)

@@ -15,6 +15,9 @@ use std::{
 /// The pairs, by their ids.
 pub const PAIRS: RecordKind<Pair> = RecordKind::new("standby-pairs");
 
+/// The pairs that only lease shared storage, by their writers' ids.
+pub const STORAGE_LEASES: RecordKind<Pair> = RecordKind::new("storage-leases");
+
 /// Another writer, standby or set of volumes gets another id, so that no round reaches a copy that was
 /// made of other data.
 pub type PairId = i64;
@@ -38,10 +41,21 @@ pub struct Pair {
     pub lease: Option<Timestamp>,
     /// Set while the standby takes over, and for a day afterwards.
     pub takeover: Option<Takeover>,
+    /// Set if the data is on shared storage. The standby then keeps no copy and only grants leases,
+    /// and `volumes` has the [names of slots](crate::Task::slot_lease).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared: Option<SharedStorage>,
+}
+
+/// What only a pair for shared storage has.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct SharedStorage {
+    /// The slots whose need for a lease the writer has saved. Only their tasks are sure to stop.
+    pub confirmed: BTreeSet<String>,
 }
 
 /// What the labels of a service ask for.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Policy {
     /// Time between two rounds.
     pub interval: Duration,
@@ -109,7 +123,8 @@ pub struct Duties {
 impl Duties {
     /// The volumes that another node may be writing with its own copy, unless a manager says otherwise.
     pub fn with_standby(&self) -> BTreeSet<String> {
-        let written = self.writes.values().flat_map(|duty| &duty.pair.volumes);
+        let copied = self.writes.values().filter(|duty| duty.pair.shared.is_none());
+        let written = copied.flat_map(|duty| &duty.pair.volumes);
         written.chain(&self.replaced).cloned().collect()
     }
 }
@@ -146,6 +161,8 @@ pub struct Report {
     pub with_standby: BTreeSet<String>,
     /// Its standby copies, also those of former pairs.
     pub copies: BTreeMap<PairId, StandbyCopy>,
+    /// Its pairs for shared storage, each with the same as [`StandbyCopy::fenced`].
+    pub shared: BTreeMap<PairId, Option<Timestamp>>,
     /// Why it cannot follow its directions.
     pub error: String,
     /// What it has of each inquired volume.

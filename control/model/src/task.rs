@@ -150,6 +150,9 @@ pub struct ContainerStatus {
     /// The names of the kept ones among them that have been written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub written_volumes: Vec<String>,
+    /// Whether it is killed when its [slot's lease](Task::slot_lease) ends. One of 0.7.0 is not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub obeys_lease: bool,
     /// Ports of its node that lead to it while it runs (publish mode `host`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "crate::port_ranges::list")]
@@ -336,6 +339,12 @@ impl Task {
             host_addresses: None,
             empty_volumes: Vec::new(),
         }
+    }
+
+    /// The name of the lease under which its slot writes shared storage. A lease on the volume would
+    /// also kill the other programs that write it.
+    pub fn slot_lease(&self) -> String {
+        format!("slot:{}.{}", self.service_id, self.slot)
     }
 
     /// Whether the task that it succeeds passed no readiness check.

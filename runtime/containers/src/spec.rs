@@ -161,6 +161,9 @@ pub struct ContainerSpec {
     pub temporary: bool,
     /// When its service starts another container in its place.
     pub replaced: Replaced,
+    /// The name of a [lease](crate::Leases) that it obeys besides those on its volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage_lease: Option<String>,
     /// The request of the client that created it, as Docker's API shows it. `None` for containers
     /// of tasks. Not interpreted here.
     pub request: Option<serde_json::Value>,
@@ -236,6 +239,7 @@ impl Default for ContainerSpec {
             disk_limits: Vec::new(),
             temporary: false,
             replaced: Replaced::Never,
+            storage_lease: None,
             request: None,
         }
     }

@@ -324,6 +324,9 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
     };
     let leases = crate::Leases::beside(&shared.config.exec_root);
     let written = volumes::volumes(&spec.mounts).filter(|volume| !volume.read_only);
+    let of_volumes = written.map(|volume| (volume.name.clone(), leases.path(&volume.name)));
+    let of_storage =
+        spec.storage_lease.iter().map(|name| ("shared storage".to_owned(), leases.path(name)));
     let shim = ShimConfig {
         id: spec.id.clone(),
         data: dirs.data.clone(),
@@ -348,7 +351,7 @@ fn prepare(shared: &Shared, container: &Container, clients: usize) -> Result<Fil
         isolated: spec.netns.is_none(),
         temporary: spec.temporary,
         last_end: container.life.borrow().finished_at(),
-        leases: written.map(|volume| (volume.name.clone(), leases.path(&volume.name))).collect(),
+        leases: of_volumes.chain(of_storage).collect(),
     };
     write_json(&dirs.bundle.join("shim.json"), &shim)?;
     dirs.delete_last_run()?;

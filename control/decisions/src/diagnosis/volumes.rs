@@ -4,7 +4,7 @@ use crate::{
     copies::during_outage,
     volumes::{
         Volumes, Wait, dangers, generations, losses::Held, may_have_data, moves, one_copy,
-        own_volumes,
+        own_volumes, sole_writers,
     },
 };
 use shoal_labels::DISPOSABLE;
@@ -23,6 +23,7 @@ pub(super) fn unavailable(
     let waits = tasks.filter_map(|task| Some((task, volumes.wait(task)?)));
     let held = state.tasks_of_service(&service.id).filter_map(|task| Held::of(state, task));
     let waits = waits.chain(held.map(|held| (held.task, wait_on_node(state, &held))));
+    let waits = waits.chain(sole_writers::waits(state, service));
     // Without a remedy the wait ends by itself, or has its cause in another service.
     let waits: Vec<_> = waits.filter(|(_, wait)| !wait.remedy.is_empty()).collect();
     let (first, wait) = waits.iter().min_by_key(|(task, _)| (task.meta.created, task.slot))?;

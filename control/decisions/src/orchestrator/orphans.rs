@@ -1,6 +1,7 @@
 //! Marks tasks whose state will never be reported, because their node was removed or has been down
 //! for a day.
 use super::plan::Plan;
+use crate::volumes::sole_writers::is_sole_writer;
 use shoal_model::{Task, TaskState};
 use std::time::Duration;
 
@@ -22,6 +23,11 @@ pub(super) fn mark_orphans(plan: &mut Plan<'_>, node: &str) {
     let now = plan.now;
     let alive = |t: &&Task| t.is_assigned() && !t.status.state.is_terminal();
     for task in state.tasks_of_node(node).filter(alive) {
+        // A node that is only cut off may write its storage for longer than a day.
+        let service = state.services.get(&task.service_id);
+        if service.is_some_and(|service| is_sole_writer(state, service, task)) {
+            continue;
+        }
         tracing::debug!(task = task.id, node, reason = why, "marking a task as orphaned");
         plan.change_outside_service(task, |t| {
             t.desired = t.desired.max(TaskState::Shutdown);

@@ -14,7 +14,10 @@ use super::{
     restart, slots, stop_wait,
     updater::Settings,
 };
-use crate::{port_swaps, volumes::is_apart_from_data};
+use crate::{
+    port_swaps,
+    volumes::{is_apart_from_data, sole_writers},
+};
 use shoal_model::{
     MadeBy, NodeState, Service, Task, TaskState, Timestamp, UpdateState, UpdateStatus,
     bugs::{self, Bug},
@@ -317,6 +320,9 @@ impl Plan<'_> {
         {
             return false;
         }
+        if self.awaits_sole_writer(task, slot) {
+            return false;
+        }
         let is_stopping = |t: &Task| {
             // This includes tasks that this call stops.
             (t.desired > TaskState::Running || t.id != task.id && self.is_touched(t))
@@ -334,6 +340,21 @@ impl Plan<'_> {
         let stop_requested = predecessor.and_then(|old| old.times.stop_requested);
         let waits_since = stop_requested.unwrap_or_default().max(task.meta.created);
         self.is_due(task.not_before) && wait.is_none_or(|wait| self.is_due(waits_since.after(wait)))
+    }
+
+    /// Whether an earlier task of the slot may still write its shared storage. No time ends that wait,
+    /// unless that task's node has said that it stops it.
+    fn awaits_sole_writer(&mut self, task: &Task, slot: &[&Task]) -> bool {
+        let state = self.state;
+        let Some(service) = state.services.get(&task.service_id) else { return false };
+        // The slot also has the tasks that this call stops, but lacks those that are being removed.
+        let others = slot.iter().copied().filter(|other| other.id != task.id);
+        let others = others.filter(|other| sole_writers::is_sole_writer(state, service, other));
+        others.chain(sole_writers::stopping(state, service)).any(|old| {
+            let has_signed_off = self.node_of(old).is_some_and(sole_writers::has_signed_off);
+            let ends = task.meta.created.after(stop_wait::longest(state, old));
+            old.slot == task.slot && !(has_signed_off && self.is_due(ends))
+        })
     }
 
     /// Cancels a failed move. Its task stays in the history, so that the move is not repeated at

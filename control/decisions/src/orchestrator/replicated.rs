@@ -2,7 +2,7 @@
 use super::{
     plan::{Plan, SlotId},
     reaper,
-    reconcile_slot::reconcile_slot,
+    reconcile_slot::{reconcile_slot, waiting_task},
     slots,
     slots::Slots,
     updater,
@@ -10,13 +10,16 @@ use super::{
 use crate::{
     SpreadDescriptor,
     serving::Serving,
-    volumes::{anonymous, claimed_node},
+    volumes::{anonymous, claimed_node, sole_writers},
 };
 use shoal_model::{
-    Service, State, Task,
+    MadeBy, Service, State, Task,
     bugs::{self, Bug},
 };
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas: u64) {
     let mut slots = slots::of(plan, service);
@@ -39,14 +42,21 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas:
     if missing == 0 {
         return;
     }
-    // These slots have the current anonymous volumes.
-    let former = anonymous::last_slots(plan.state, service);
-    let others = (1..).filter(|slot| !former.contains_key(slot));
-    let all = former.keys().copied().chain(others).map(SlotId::Slot);
+    let still_writing = sole_writers::stopping(plan.state, service).into_iter();
+    let still_writing = BTreeSet::from_iter(still_writing.map(|task| task.slot));
+    // These slots have the current anonymous volumes, or a task that a new one has to wait for.
+    let mut former = BTreeSet::from_iter(anonymous::last_slots(plan.state, service).into_keys());
+    former.extend(&still_writing);
+    let others = (1..).filter(|slot| !former.contains(slot));
+    let all = former.iter().copied().chain(others).map(SlotId::Slot);
     let twice = |slot_id: &SlotId<'_>| bugs::active(Bug::DoubleSlot) && *slot_id == SlotId::Slot(1);
     let free = all.filter(|slot_id| !slots.contains_key(slot_id) || twice(slot_id));
     for slot_id in free.take(missing) {
-        plan.fill(service, slot_id);
+        if matches!(slot_id, SlotId::Slot(slot) if still_writing.contains(&slot)) {
+            plan.create(service, waiting_task(slot_id, plan.now, MadeBy::Scale));
+        } else {
+            plan.fill(service, slot_id);
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use shoal_model::{
     AssignedTask, Node, State,
     bugs::{self, Bug},
     protection::PROTECTIONS,
-    standby::{Directions, Duty, Report},
+    standby::{Directions, Duty, Pair, Report, STORAGE_LEASES},
 };
 use std::{
     cell::LazyCell,
@@ -26,6 +26,9 @@ pub fn directed_nodes(state: &State, reports: &Reports) -> BTreeSet<String> {
     let mut all = BTreeSet::from_iter(with_duties);
     all.extend(protected_by_node(state).into_keys().map(str::to_owned));
     all.extend(inquiries(reports, &pairs).into_keys().filter(|id| state.nodes.contains_key(id)));
+    for pair in STORAGE_LEASES.values(state) {
+        all.extend([pair.writer, pair.standby]);
+    }
     for pair in pairs {
         // Their reports tell a power cut from a restart of the standby alone.
         if pair.takeover.is_some() && has_restarted(reports, &pair, &pair.standby) {
@@ -43,9 +46,12 @@ pub fn is_settled(state: &State, reports: &Reports) -> bool {
         it.leased.is_empty()
             && it.with_standby.is_empty()
             && it.copies.is_empty()
+            && it.shared.is_empty()
             && it.error.is_empty()
     };
-    reports.values().flatten().all(is_quiet) && live_pairs(state).is_empty()
+    reports.values().flatten().all(is_quiet)
+        && live_pairs(state).is_empty()
+        && STORAGE_LEASES.all(state).is_empty()
 }
 
 fn protected_by_node(state: &State) -> BTreeMap<&str, BTreeSet<String>> {
@@ -70,20 +76,25 @@ pub fn directions(state: &State, reports: &Reports, id: &str) -> Directions {
     let sharing = LazyCell::new(|| Sharing::of(state));
     out.inquired = inquiries(reports, &pairs).remove(id).unwrap_or_default();
     out.duties.protected = protected_by_node(state).remove(id).unwrap_or_default();
-    for pair in &pairs {
-        let duty = |peer: &str| {
-            let peer = state.nodes.get(peer).and_then(|n| n.description.as_ref()?.control_addr);
-            Duty { pair: pair.clone(), peer }
-        };
+    let duty = |pair: &Pair, peer: &str| {
+        let peer = state.nodes.get(peer).and_then(|n| n.description.as_ref()?.control_addr);
+        Duty { pair: pair.clone(), peer }
+    };
+    for pair in pairs.iter().chain(&STORAGE_LEASES.values(state)) {
         if pair.standby == id {
-            out.duties.keeps.insert(pair.id, duty(&pair.writer));
+            out.duties.keeps.insert(pair.id, duty(pair, &pair.writer));
+            if pair.shared.is_some() {
+                continue;
+            }
             let together = sharing.together(state.nodes.get(&pair.writer), pair.volumes.clone());
             out.tasks.extend(together.services.into_values().filter_map(|service| {
                 Some(AssignedTask::for_image(service, newest_task(state, service)?))
             }));
         } else if pair.writer == id {
-            out.duties.writes.insert(pair.id, duty(&pair.standby));
-            out.duties.protected.extend(pair.volumes.iter().cloned());
+            out.duties.writes.insert(pair.id, duty(pair, &pair.standby));
+            if pair.shared.is_none() {
+                out.duties.protected.extend(pair.volumes.iter().cloned());
+            }
             for name in pair.volumes.iter().filter(|_| pair.lease.is_some()) {
                 out.duties.leased.insert(name.clone());
                 out.granted.extend(pair.takeover.is_none().then(|| name.clone()));

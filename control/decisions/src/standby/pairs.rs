@@ -65,6 +65,7 @@ pub fn plan_at(
             policy: group.policy,
             lease: None,
             takeover: None,
+            shared: None,
         };
         Some(put(state, &followed(state, reports, group, pair, now)))
     });

@@ -56,6 +56,7 @@ impl Subject for Standby {
     fn plan(&self, state: &State, reports: &Reports, state_time: Timestamp) -> Vec<Change> {
         [
             standby::plan_at(state, reports, state_time, clock::now()),
+            standby::plan_storage_leases(state, reports, clock::now()),
             protection::plan(state, reports),
         ]
         .concat()

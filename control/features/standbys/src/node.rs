@@ -24,7 +24,7 @@ use shoal_feature_registration::{NodeContext, NodePart, Opened};
 use shoal_identity::Peer;
 use shoal_model::{
     AssignedTask, Timestamp,
-    standby::{Directions, Duties, PairId, Report, StandbyCopy, Step},
+    standby::{Directions, Duties, Duty, PairId, Report, StandbyCopy, Step},
 };
 use shoal_node_server::check_caller;
 use shoal_rpc::{
@@ -187,6 +187,11 @@ impl Standbys {
         report.started = self.started;
         let node = self.node.lock();
         let duties = node.duties();
+        for (id, duty) in duties.writes.iter().chain(&duties.keeps) {
+            if duty.pair.shared.is_some() {
+                report.shared.insert(*id, node.fenced(*id, uptime()));
+            }
+        }
         Report { leased: duties.leased.clone(), with_standby: duties.with_standby(), ..report }
     }
 
@@ -222,7 +227,8 @@ impl Standbys {
         let discarded = directions.discard.iter().filter(|id| present.contains(id));
         let discarded = discarded.map(|id| (*id, Purpose::Discard));
         let retired = directions.retire.iter().map(|id| (*id, Purpose::Retire));
-        let kept = duties.keeps.iter().map(|(id, duty)| {
+        let copied = duties.keeps.iter().filter(|(_, duty)| duty.pair.shared.is_none());
+        let kept = copied.map(|(id, duty)| {
             let pair = &duty.pair;
             let purpose = match pair.takeover.as_ref().map(|takeover| &takeover.step) {
                 Some(Step::Installing(generations)) => Purpose::Install(generations.clone()),
@@ -317,7 +323,8 @@ impl Standby for StandbyService {
         let Ok(Word::Pair(id)) = serde_json::from_slice(&first.word) else {
             return Err(Status::invalid_argument("no pair is named"));
         };
-        if own.node.lock().duties().writes.get(&id).is_none_or(|duty| duty.pair.standby != caller) {
+        let keeps_copy = |duty: &Duty| duty.pair.standby == caller && duty.pair.shared.is_none();
+        if !own.node.lock().duties().writes.get(&id).is_some_and(keeps_copy) {
             return Err(Status::unavailable("the leader has not told the writer of this standby"));
         }
         let (ended, (outgoing, pieces)) = (CancellationToken::new(), Outgoing::new());

@@ -11,6 +11,8 @@ use shoal_containers::{
 };
 use shoal_model::{
     AssignedTask, GenericResource, NetAddresses, NodeDescription, NodeNetwork, Task,
+    binds::mounts_of,
+    data::StorageKind,
     docker::{self, TaskSpecRestartPolicyConditionEnum as Condition},
     hooks::HookPoint,
 };
@@ -139,9 +141,16 @@ pub(crate) fn container_spec(
         health: spec.health_check.as_ref().map(health),
         hostname: Some(hostname),
         replaced: replaced(task),
+        storage_lease: may_write_shared_storage(task).then(|| task.slot_lease()),
         id,
         ..ContainerSpec::default()
     })
+}
+
+/// Only the managers know whether the task needs a lease, and that can change while it runs.
+fn may_write_shared_storage(task: &Task) -> bool {
+    let mut written = mounts_of(&task.spec).iter().filter(|mount| mount.read_only != Some(true));
+    task.slot > 0 && written.any(|mount| StorageKind::of(mount).holds_data())
 }
 
 /// Whether it is a task of `compose run` whose streams belong to one client.

@@ -535,6 +535,7 @@ impl RunnerContext {
         Some(ContainerStatus {
             anonymous_volumes: anonymous::paths(&info),
             written_volumes: self.reports.written_volumes(task),
+            obeys_lease: info.spec.storage_lease.is_some(),
             id: info.id,
             hostname,
             pid,

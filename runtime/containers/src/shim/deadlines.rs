@@ -1,5 +1,5 @@
 //! Enforces what must happen on time without a daemon: the end of a lease, and that of a hold. Only a
-//! container that writes a volume has this thread.
+//! container that writes a volume or a host path has this thread.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,8 +19,8 @@ pub(super) static KILLED: OnceLock<String> = OnceLock::new();
 
 /// Why the container must not run.
 pub(super) fn ended_lease(config: &ShimConfig) -> Option<String> {
-    let (volume, _) = config.leases.iter().find(|(_, file)| Deadline(file).has_passed())?;
-    Some(format!("the lease on volume {volume} has expired, so its standby may take over"))
+    let (storage, _) = config.leases.iter().find(|(_, file)| Deadline(file).has_passed())?;
+    Some(format!("the lease on {storage} has expired, so another node may take over"))
 }
 
 /// `node` is the container's cgroup. The current directory is its bundle.

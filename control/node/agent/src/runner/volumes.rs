@@ -34,7 +34,8 @@ impl RunnerContext {
             let found = obstacle(&assigned, &leavers, |name| volumes.mark(name).superseded);
             let found = found.or(predecessor.as_ref().map(Obstacle::Writer));
             let leases = self.runtime.leases();
-            let unleased = assigned.own_volumes.iter().find(|name| leases.has_ended(name));
+            let mut leased = assigned.own_volumes.iter().chain(&container.spec.storage_lease);
+            let unleased = leased.find(|name| leases.has_ended(name));
             let found = found.or(unleased.map(|name| Obstacle::Lease(name)));
             let Some(message) = found.map(|found| found.to_string()) else {
                 return check_stop(orders);

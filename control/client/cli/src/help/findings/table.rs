@@ -541,10 +541,12 @@ entries! {
     "Volumes" {
         VolumeUnavailable {
             meaning: "A task cannot start, because it cannot run on the node that has its data, or \
-                the data is gone from there.",
+                the data is gone from there, or a node that is down may still write its shared \
+                storage.",
             fix: "Start or reactivate that node, which loses no writes. If the node or its disk is \
                 lost, run `shoal volume recover VOLUME`. To start without the data, run \
-                `shoal volume start-empty VOLUME`.",
+                `shoal volume start-empty VOLUME`. For shared storage, switch the node off and run \
+                `shoal node rm --force NODE`.",
             guide: "data/volume-recovery.md",
         }
         VolumeSplit {
