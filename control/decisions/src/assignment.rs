@@ -227,7 +227,8 @@ pub(crate) fn digest(state: &State, task: &Task) -> u64 {
         networks,
         lacks_addresses,
         made_by,
-        // These two never change.
+        // These never change.
+        kept_files: _,
         replaces: _,
         expectation: _,
         restarts: _,

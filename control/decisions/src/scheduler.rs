@@ -332,7 +332,7 @@ impl<'a> Call<'a> {
         let reason = match placement {
             Placement::On(..) => "the node has the task's volumes",
             Placement::Preferably(nodes) if nodes.iter().any(|other| other.id == node.id) => {
-                "the node can also run the services that share the task's volumes"
+                "the node has the task's files, or suits the services that share its volumes"
             }
             _ if group.prefers_sites() => {
                 "best eligible node by spread preferences, recent failures, sites and task counts"
@@ -388,6 +388,7 @@ impl<'a> Call<'a> {
             replaces: task.replaces.clone(),
             expectation: task.expectation.clone(),
             empty_volumes: task.empty_volumes.clone(),
+            kept_files: task.kept_files.clone(),
             service_id: task.service_id.clone(),
             node_id: Some(node.id.clone()),
             spec: task.spec.clone(),

@@ -191,7 +191,8 @@ pub use state::{
 };
 pub use table_list::{TableEntry, TableList};
 pub use task::{
-    ContainerStatus, HostPort, MadeBy, PublishedPort, Task, TaskState, TaskStatus, TaskTimes,
+    ContainerStatus, HostPort, KeptFiles, MadeBy, PublishedPort, Task, TaskState, TaskStatus,
+    TaskTimes,
 };
 pub use task_config::{AssignedLabels, TaskConfig};
 pub use time::Timestamp;

@@ -291,6 +291,24 @@ pub struct Task {
     /// The lost volumes without whose data an operator lets it start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub empty_volumes: Vec<String>,
+    /// The files of an earlier container that it gets if it runs on their node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_files: Option<Box<KeptFiles>>,
+}
+
+/// What a container has written outside its mounts. It passes from task to task on one node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KeptFiles {
+    /// Id of the first task that had the files.
+    pub origin: String,
+    /// Id of their node.
+    pub node: String,
+}
+
+impl KeptFiles {
+    /// What a restart adds to `ForceUpdate`. That replaces the tasks like any other change of the
+    /// counter, but they keep their files. Every client preserves the counter, unlike a label.
+    pub const RESTART: u64 = 1_000_000;
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
@@ -338,6 +356,7 @@ impl Task {
             host_ports: Vec::new(),
             host_addresses: None,
             empty_volumes: Vec::new(),
+            kept_files: None,
         }
     }
 
@@ -345,6 +364,14 @@ impl Task {
     /// also kill the other programs that write it.
     pub fn slot_lease(&self) -> String {
         format!("slot:{}.{}", self.service_id, self.slot)
+    }
+
+    /// Id of the first task that had its container's files. That may be itself.
+    pub fn origin_of_files(&self) -> &str {
+        match &self.kept_files {
+            Some(kept) if self.node_id.as_ref() == Some(&kept.node) => &kept.origin,
+            _ => &self.id,
+        }
     }
 
     /// Whether the task that it succeeds passed no readiness check.

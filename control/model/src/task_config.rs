@@ -3,8 +3,8 @@
 use crate::{ServiceOptions, option_labels, scrapes::MetricsEndpoint};
 use serde::{Deserialize, Serialize};
 use shoal_labels::{
-    Anonymous, HTTP_DRAIN, MAY_FINISH, METRICS, SCALE_CPU, START_TIMEOUT, VERIFY, is_on,
-    parse_time, read,
+    Anonymous, ContainerFiles, HTTP_DRAIN, MAY_FINISH, METRICS, SCALE_CPU, START_TIMEOUT, VERIFY,
+    is_on, parse_time, read,
 };
 use std::{
     collections::BTreeMap,
@@ -33,6 +33,8 @@ pub struct TaskConfig {
     pub scales_by_cpu: bool,
     /// Whether it gets its predecessor's anonymous volumes.
     pub keeps_anonymous_volumes: bool,
+    /// Whether its container's files outlast a restart.
+    pub keeps_files: bool,
 }
 
 impl TaskConfig {
@@ -48,6 +50,7 @@ impl TaskConfig {
             is_verified: is_on(labels, VERIFY),
             scales_by_cpu: labels.contains_key(SCALE_CPU),
             keeps_anonymous_volumes: Anonymous::Keep.is_in(labels),
+            keeps_files: ContainerFiles::Keep.is_in(labels),
         }
     }
 }

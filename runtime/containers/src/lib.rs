@@ -49,6 +49,7 @@ mod late_binds;
 mod leases;
 mod lifecycle;
 mod limits;
+mod lineage;
 mod lock;
 mod logfile;
 mod logs;

@@ -164,6 +164,9 @@ pub struct ContainerSpec {
     /// The name of a [lease](crate::Leases) that it obeys besides those on its volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_lease: Option<String>,
+    /// Containers with the same value [continue each other's files](crate::Runtime::inherit_files).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<String>,
     /// The request of the client that created it, as Docker's API shows it. `None` for containers
     /// of tasks. Not interpreted here.
     pub request: Option<serde_json::Value>,
@@ -240,6 +243,7 @@ impl Default for ContainerSpec {
             temporary: false,
             replaced: Replaced::Never,
             storage_lease: None,
+            lineage: None,
             request: None,
         }
     }

@@ -128,6 +128,27 @@ impl Snapshot {
         fs::remove_file(&mark).at("delete", &mark)
     }
 
+    /// Takes over what was written in another snapshot of the same image. Neither may be mounted.
+    /// Returns whether there was anything.
+    pub(crate) fn take_writes(&self, from: &Snapshot) -> Result<bool, ImageError> {
+        let source = from.upper();
+        let Some(image) = from.image() else { return Ok(false) };
+        if !source.exists() {
+            return Ok(false);
+        }
+        match self.image() {
+            Some(own) if own != image => return Ok(false),
+            Some(_) => {}
+            None => self.hold(&image)?,
+        }
+        let target = self.upper();
+        if target.exists() {
+            shoal_common::remove_tree(&target).at("delete", &target)?;
+        }
+        fs::rename(&source, &target).at("move", &source)?;
+        Ok(true)
+    }
+
     /// Unmounts the file system and keeps the container's writes. Idempotent.
     pub(crate) fn unmount(&self) -> Result<(), ImageError> {
         let merged = self.merged();

@@ -370,6 +370,17 @@ impl ImageStore {
         Snapshot::new(&self.root.join("snapshots"), container_id)?.unmount()
     }
 
+    /// Unmounts both file systems, and moves one container's writes to the other. Returns `false` if
+    /// there are none, or if the two have different images.
+    pub fn move_writes(&self, from_id: &str, to_id: &str) -> Result<bool, ImageError> {
+        let from = Snapshot::new(&self.root.join("snapshots"), from_id)?;
+        let to = Snapshot::new(&self.root.join("snapshots"), to_id)?;
+        from.unmount()?;
+        to.unmount()?;
+        let _writer = self.writer();
+        to.take_writes(&from)
+    }
+
     /// Unmounts a container's file system and deletes the container's writes, and a removed image
     /// that only this container has kept. Idempotent.
     pub fn release(&self, container_id: &str) -> Result<(), ImageError> {

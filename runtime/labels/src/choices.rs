@@ -1,7 +1,7 @@
 //! Labels whose value is one of several words, each as an enum. The table lists the same words.
 use crate::{
-    ANONYMOUS, BINDS, FAILOVER, InvalidValue, LabelMap, REBALANCE, SCHEDULE_OVERLAP, VOLUME_COPIES,
-    WATCH, word,
+    ANONYMOUS, BINDS, CONTAINER_FILES, FAILOVER, InvalidValue, LabelMap, REBALANCE,
+    SCHEDULE_OVERLAP, VOLUME_COPIES, WATCH, word,
 };
 
 macro_rules! choices {
@@ -104,6 +104,14 @@ choices! {
         /// The previous task's volumes.
         Keep = "keep",
         /// New, empty volumes.
+        Renew = "renew",
+    }
+
+    /// Which files a restarted task has outside its volumes.
+    ContainerFiles for CONTAINER_FILES {
+        /// The previous task's files.
+        Keep = "keep",
+        /// Only the image's files.
         Renew = "renew",
     }
 

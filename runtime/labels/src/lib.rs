@@ -17,7 +17,9 @@ mod traefik;
 mod values;
 
 pub use check::{Labels, admit, check, check_service};
-pub use choices::{Anonymous, Binds, Failover, Overlap, Rebalance, VolumeCopies, Watch};
+pub use choices::{
+    Anonymous, Binds, ContainerFiles, Failover, Overlap, Rebalance, VolumeCopies, Watch,
+};
 pub use effects::{Effect, FrontendKind, TRAFFIC_LABELS, TrafficLabel};
 pub use problem::{Problem, Weight};
 pub use spelling::resembles_guard;

@@ -1,6 +1,6 @@
 //! All labels. `SHOAL_WRITE_DOCS=1 cargo test -p shoal-labels` writes the manual's tables from them.
 use crate::{
-    Anonymous, Binds, Failover, Label, LabelClass, Overlap, Place, Rebalance,
+    Anonymous, Binds, ContainerFiles, Failover, Label, LabelClass, Overlap, Place, Rebalance,
     Type::{self, Form, Integer, Milliseconds, Seconds, Time, Words},
     VolumeCopies, Watch,
 };
@@ -272,6 +272,8 @@ labels! {
             "whether a single replica stays on the node that has its [writable host paths](../data/bind-mounts.md#absolute-paths)";
         ANONYMOUS "shoal.volume.anonymous" [Service] PLAIN Free Words(Anonymous::WORDS), "`keep` with `shoal stack deploy`, except for jobs and `start-first`; else `renew`",
             "whether a task gets its predecessor's [anonymous volumes](../data/bind-mounts.md#anonymous-volumes)";
+        CONTAINER_FILES "shoal.container.files" [Service] PLAIN Free Words(ContainerFiles::WORDS), "`keep` with `shoal compose`, else `renew`",
+            "whether a restarted task [keeps the files outside its volumes](../deploy/compose.md#a-containers-own-files)";
         CERTIFICATE "shoal.http.certificate" [Secret] PLAIN Admin FLAG, "`false`",
             "the proxy serves the [certificate and key](../ingress/certificates.md) in it";
     }

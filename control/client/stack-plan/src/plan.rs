@@ -8,7 +8,7 @@ use crate::{
     takeover::Takeover, versions,
 };
 use shoal_bind_mounts::{Fate, Orphan, Project};
-use shoal_labels::ANONYMOUS_OF;
+use shoal_labels::{ANONYMOUS_OF, CONTAINER_FILES, ContainerFiles};
 use shoal_model::{
     DependencyKind, DependencySpec, Mode,
     docker::{NetworkCreateRequest, ServiceSpec},
@@ -132,6 +132,10 @@ pub fn plan(
             jobs::check_mode(spec, present)?;
             inherit(spec, present);
         }
+        // Docker's daemon lists no abilities, and would ignore the label.
+        if request.is_compose && cluster.nodes.is_some() && spec.label(CONTAINER_FILES).is_none() {
+            spec.set_label(CONTAINER_FILES, ContainerFiles::Keep.as_str());
+        }
     }
     let described = data::describe(request, &stack, cluster);
     plan.data = shoal_bind_mounts::plan(&described, &cluster.survey, project)?;
@@ -153,6 +157,11 @@ fn inherit(spec: &mut ServiceSpec, present: &ServiceSpec) {
     }
     if let Some(owner) = present.label(ANONYMOUS_OF) {
         spec.set_label(ANONYMOUS_OF, owner);
+    }
+    if let Some(files) = present.label(CONTAINER_FILES)
+        && spec.label(CONTAINER_FILES).is_none()
+    {
+        spec.set_label(CONTAINER_FILES, files);
     }
     if let Some(id) =
         present.container().and_then(|container| container.labels.as_ref()?.get(IMAGE))

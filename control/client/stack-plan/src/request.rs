@@ -40,6 +40,8 @@ pub struct Request {
     pub rollback: Option<Rollback>,
     /// Whether `stack` comes from a bundle, which has Swarm's meaning and its final images.
     pub is_bundle: bool,
+    /// Whether the command is one of `shoal compose`, whose users expect Compose's containers.
+    pub is_compose: bool,
     /// The keys of the services to deploy, if not all. The others still count for placement and data.
     pub only: Option<BTreeSet<String>>,
     /// Whether existing services keep their settings, and are only started.

@@ -1,6 +1,9 @@
 //! Access to the parts of a specification, all of which are optional in Docker's types.
-use shoal_labels::{CRONJOB_ENABLE, SCHEDULE};
-use shoal_model::docker::{Mount, Platform, ServiceSpec, TaskSpecContainerSpec};
+use shoal_labels::{CONTAINER_FILES, CRONJOB_ENABLE, ContainerFiles, SCHEDULE};
+use shoal_model::{
+    KeptFiles,
+    docker::{Mount, Platform, ServiceSpec, TaskSpecContainerSpec},
+};
 
 /// The parts of a service's specification that deployments work with.
 pub trait Spec {
@@ -36,6 +39,12 @@ pub trait Spec {
     /// Its mounts.
     fn mounts(&self) -> &[Mount] {
         self.container().and_then(|container| container.mounts.as_deref()).unwrap_or_default()
+    }
+
+    /// What a restart adds to that counter, so that tasks which keep their files do so.
+    fn restart_step(&self) -> u64 {
+        let files = self.label(CONTAINER_FILES).map(ContainerFiles::parse);
+        if files == Some(Ok(ContainerFiles::Keep)) { KeptFiles::RESTART } else { 1 }
     }
 
     /// Whether it runs on a schedule.

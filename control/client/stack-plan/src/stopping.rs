@@ -95,7 +95,7 @@ impl Plan {
             // An update would run a scheduled job outside its times.
             let replaces = !is_stopped && !spec.is_scheduled() && (restarts || has_ended(live));
             if replaces {
-                spec.set_force_update(spec.force_update().saturating_add(1));
+                spec.set_force_update(spec.force_update().saturating_add(spec.restart_step()));
             }
             tracing::debug!(service = spec.name(), is_stopped, replaces, "planned a start");
             plan.services.push(ServicePlan {

@@ -11,6 +11,7 @@ mod enforcer;
 mod global;
 mod handover;
 mod jobs;
+mod kept_files;
 pub mod offline;
 mod orphans;
 mod paused;
@@ -43,7 +44,7 @@ pub(crate) use updater::monitor;
 
 use plan::Plan;
 use shoal_model::{
-    Change, Mode, State, Timestamp,
+    Change, Mode, Service, State, Timestamp,
     bugs::{self, Bug},
 };
 use work_queue::{Subject, WorkQueue};
@@ -185,6 +186,12 @@ fn reconcile_service(plan: &mut Plan<'_>, service: &str) {
         return;
     };
     plan.claims.follow_service(state, service);
+    plan.holders = kept_files::Holders::of(state, service);
+    reconcile_tasks(plan, service);
+    plan.holders = kept_files::Holders::default();
+}
+
+fn reconcile_tasks<'a>(plan: &mut Plan<'a>, service: &'a Service) {
     if stacks::is_arriving(plan, service) || scheduled::reconcile(plan, service) {
         return;
     }

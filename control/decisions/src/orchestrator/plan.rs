@@ -1,5 +1,5 @@
 //! Collects the changes of one call. Each object is changed at most once.
-use super::MAX_CHANGES;
+use super::{MAX_CHANGES, kept_files::Holders};
 use crate::{
     constraints::Constraint,
     liveness::has_lost,
@@ -89,6 +89,8 @@ pub(super) struct Plan<'a> {
     new_id: &'a mut dyn FnMut() -> String,
     changes: Vec<Change>,
     pub(super) claims: ClaimEdits,
+    /// Those of the service that is being reconciled.
+    pub(super) holders: Holders<'a>,
     touched: BTreeSet<String>,
     /// Services whose tasks were changed by a node's core. They are processed in the next call.
     unsettled: BTreeSet<String>,
@@ -115,6 +117,7 @@ impl<'a> Plan<'a> {
             new_id,
             changes: Vec::new(),
             claims: ClaimEdits::default(),
+            holders: Holders::default(),
             touched: BTreeSet::new(),
             unsettled: BTreeSet::new(),
             due: None,
@@ -192,6 +195,7 @@ impl<'a> Plan<'a> {
             service_id: service.id.clone(),
             slot,
             node_id: node.map(str::to_owned),
+            kept_files: self.files_for(new.slot_id, &spec, new.failing_since),
             spec,
             spec_version,
             desired: new.desired,

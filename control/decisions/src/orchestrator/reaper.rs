@@ -25,6 +25,7 @@ const MAX_KEPT: usize = 1_000;
 /// - tasks that are needed to count restarts
 /// - tasks that the present update counts
 /// - failed moves, until the next attempt
+/// - the one whose container has the slot's files
 pub(super) fn reap<'a>(plan: &mut Plan<'a>, service: &Service, slots: &Slots<'a>) {
     let limit = limit(plan.state.cluster.as_ref());
     let in_progress = service.update_status.as_ref().is_some_and(|u| u.in_progress());
@@ -42,7 +43,9 @@ pub(super) fn reap<'a>(plan: &mut Plan<'a>, service: &Service, slots: &Slots<'a>
         // Without its completed task the slot would run again.
         let ended = ended.filter(|t| !is_done(service, t));
         let counted = |t: &Task| in_progress && updater::is_of_update(service, t);
-        let needless = ended.filter(|t| !counted(t) && !rebalance::is_backing_off(plan, t));
+        let needless = ended.filter(|t| {
+            !counted(t) && !plan.holders.contains(service, t) && !rebalance::is_backing_off(plan, t)
+        });
         let surplus: Vec<&Task> = needless.take(surplus).collect();
         surplus.into_iter().for_each(|task| plan.delete(task));
     }

@@ -9,11 +9,13 @@ use super::{
 };
 use crate::{
     SpreadDescriptor,
+    schedules::label,
     serving::Serving,
     volumes::{anonymous, claimed_node, sole_writers},
 };
+use shoal_labels::STOPPED;
 use shoal_model::{
-    MadeBy, Service, State, Task,
+    MadeBy, Service, State, Task, TaskState,
     bugs::{self, Bug},
 };
 use std::{
@@ -29,7 +31,11 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas:
     }
     for slot_id in surplus(plan.state, service, &slots, replicas) {
         for task in slots.remove(&slot_id).into_iter().flatten() {
-            plan.remove(task, "its service was scaled down");
+            if plan.holders.contains(service, task) {
+                plan.change(task, |task| task.desired = TaskState::Remove);
+            } else {
+                plan.remove(task, "its service was scaled down");
+            }
         }
     }
     let mut outdated = Vec::new();
@@ -38,15 +44,22 @@ pub(super) fn reconcile<'a>(plan: &mut Plan<'a>, service: &'a Service, replicas:
     }
     updater::update(plan, service, &slots, outdated);
     reaper::reap(plan, service, &slots);
+    let with_files = plan.holders.of_removed_slots();
+    if slots.len() >= replicas && label(&service.spec, STOPPED).is_none() {
+        for task in with_files.iter().filter(|task| !slots.contains_key(&SlotId::Slot(task.slot))) {
+            plan.remove(task, "no slot needs its files");
+        }
+    }
     let missing = replicas.saturating_sub(slots.len()).min(plan.remaining());
     if missing == 0 {
         return;
     }
     let still_writing = sole_writers::stopping(plan.state, service).into_iter();
     let still_writing = BTreeSet::from_iter(still_writing.map(|task| task.slot));
-    // These slots have the current anonymous volumes, or a task that a new one has to wait for.
+    // These slots have the current anonymous volumes, files, or a task that a new one has to wait for.
     let mut former = BTreeSet::from_iter(anonymous::last_slots(plan.state, service).into_keys());
     former.extend(&still_writing);
+    former.extend(with_files.iter().map(|task| task.slot));
     let others = (1..).filter(|slot| !former.contains(slot));
     let all = former.iter().copied().chain(others).map(SlotId::Slot);
     let twice = |slot_id: &SlotId<'_>| bugs::active(Bug::DoubleSlot) && *slot_id == SlotId::Slot(1);

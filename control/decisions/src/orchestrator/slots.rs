@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 pub(super) type Slots<'a> = BTreeMap<SlotId<'a>, Vec<&'a Task>>;
 
 /// Slots of a service with their tasks. Tasks with desired state `Remove` are left out, and removed
-/// if they have ended. Every slot has a task.
+/// if they have ended and hold no files. Every slot has a task.
 pub(super) fn of<'a>(plan: &mut Plan<'a>, service: &Service) -> Slots<'a> {
     let mut slots: Slots<'_> = BTreeMap::new();
     let state = plan.state;
     for task in state.tasks_of_service(&service.id) {
         match task.desired {
+            TaskState::Remove if plan.holders.contains(service, task) => {}
             TaskState::Remove => plan.remove(task, "it is marked for removal"),
             _ => slots.entry(SlotId::of(service, task)).or_default().push(task),
         }

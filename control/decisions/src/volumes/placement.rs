@@ -9,7 +9,7 @@ use super::{
 use crate::{
     constraints::Constraint,
     diagnosis::{list, nodes::selector},
-    filters::{Filters, Refusal},
+    filters::{Filters, Refusal, takes_tasks},
     groups::Groups,
     schedules::label,
 };
@@ -30,7 +30,7 @@ use std::{
 pub(crate) enum Placement<'a> {
     /// All.
     Anywhere,
-    /// All, but these suit the other services that will share its new volumes.
+    /// All, but these have its files, or suit the other services that will share its new volumes.
     Preferably(Vec<&'a Node>),
     /// Only these, which have these volumes. Without a name, they have anonymous ones.
     On(Vec<&'a Node>, Vec<DataId>),
@@ -158,7 +158,23 @@ impl<'a> Volumes<'a> {
 
     /// The nodes that the task's volumes and its placement group allow.
     pub(crate) fn placement(&self, task: &Task) -> Placement<'a> {
-        self.groups.placement(self, task)
+        let placement = self.groups.placement(self, task);
+        let Some(favourite) = self.node_with_files(task) else { return placement };
+        match placement {
+            Placement::Preferably(nodes) if nodes.iter().all(|node| node.id != favourite.id) => {
+                Placement::Preferably(nodes)
+            }
+            Placement::Anywhere | Placement::Preferably(_) => {
+                Placement::Preferably(vec![favourite])
+            }
+            Placement::On(..) | Placement::Waits(_) => placement,
+        }
+    }
+
+    /// The node that has files for the task which are not worth waiting for.
+    fn node_with_files(&self, task: &Task) -> Option<&'a Node> {
+        let node = self.state.nodes.get(&task.kept_files.as_ref()?.node)?;
+        takes_tasks(node).then_some(node)
     }
 
     /// The nodes that the task's volumes allow.

@@ -141,6 +141,7 @@ pub(crate) fn container_spec(
         health: spec.health_check.as_ref().map(health),
         hostname: Some(hostname),
         replaced: replaced(task),
+        lineage: Some(task.origin_of_files().to_owned()),
         storage_lease: may_write_shared_storage(task).then(|| task.slot_lease()),
         id,
         ..ContainerSpec::default()

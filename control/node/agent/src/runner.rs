@@ -17,6 +17,7 @@ mod handover;
 mod hooks;
 mod host_paths;
 mod image_progress;
+mod kept_files;
 mod lost_volumes;
 mod offline;
 mod project_files;
@@ -238,10 +239,13 @@ impl RunnerContext {
         container: &mut Option<String>,
     ) -> Result<String, Stop> {
         let task = &assigned.task.id.clone();
+        self.set_files_aside(assigned, container.as_deref()).await?;
         self.remove_container(container.take().as_deref()).await;
         check_stop(orders)?;
         self.report(task, TaskState::Accepted, "accepted", None, None);
         let id = self.prepare(assigned, orders, container).await?;
+        // The managers keep only the last container for its files, even if that never starts.
+        let has_files = self.take_files(assigned, &id).await?;
         self.report(task, TaskState::Ready, "prepared", None, None);
         self.wait_for_start(orders).await?;
         self.join_network(assigned, &id, orders).await?;
@@ -251,6 +255,10 @@ impl RunnerContext {
         self.note_data(&assigned.task, named).await?;
         self.seed_volumes(assigned, orders).await?;
         self.wait_for_client(assigned, &id, orders).await?;
+        // The predecessor may have run until now.
+        if !has_files {
+            self.take_files(assigned, &id).await?;
+        }
         self.record(task, Some(Start::ThisBoot)).await?;
         // Clients look into a container that is not healthy yet.
         let created = self.status_of(task, &id).await;

@@ -84,6 +84,11 @@ impl TaskFilter {
         }
         let f = &self.filters;
         let service = state.services.get(&task.service_id);
+        // Such a task only holds its container's files, while its service is stopped.
+        if task.desired == TaskState::Remove && task.status.state.is_terminal() && service.is_some()
+        {
+            return false;
+        }
         let current = service.is_some_and(|s| {
             s.spec_version == task.spec_version || s.placement_versions.contains(&task.spec_version)
         });

@@ -43,7 +43,7 @@ impl Plan {
                     && !live.spec.is_scheduled()
                 {
                     service.change(format!("restart after {}", need.service));
-                    service.replace_tasks(live);
+                    service.restart_tasks(live);
                 }
                 if request.recreated.contains(&service.key) && !live.spec.is_scheduled() {
                     service.change("recreation".to_owned());
@@ -148,7 +148,7 @@ impl ServicePlan {
             self.action = Action::Repeat;
         }
         if !is_job {
-            self.replace_tasks(live);
+            self.restart_tasks(live);
         }
         let name = self.spec.name();
         has_finished
@@ -160,6 +160,15 @@ impl ServicePlan {
         if self.action != Action::Create {
             self.action = Action::Update;
         }
+    }
+
+    /// Gives it new tasks with the files of the present ones, unless those are replaced anyway.
+    fn restart_tasks(&mut self, live: &LiveService) {
+        let present = live.spec.force_update();
+        if self.spec.force_update() == present {
+            self.spec.set_force_update(present.saturating_add(self.spec.restart_step()));
+        }
+        self.replaces = Replaces::All;
     }
 
     fn replace_tasks(&mut self, live: &LiveService) {

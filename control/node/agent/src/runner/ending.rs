@@ -163,6 +163,7 @@ impl RunnerContext {
         self.stop(container).await;
         self.plane.detach(task).await;
         self.remove_container(container).await;
+        self.discard_files_aside(task).await;
         self.owner_watch.remove(task);
         self.reports.forget(task);
     }

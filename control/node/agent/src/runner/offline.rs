@@ -29,6 +29,7 @@ impl RunnerContext {
             restarts += 1;
             tracing::warn!(task, restarts, "no manager is reachable: starting the task again");
             self.plane.detach(task).await;
+            self.set_files_aside(&assigned, container.as_deref()).await?;
             if restarts <= KEPT_CONTAINERS
                 && let Some(id) = container.as_deref()
             {

@@ -102,6 +102,7 @@ async fn deploy(
             ResolveImage::Never => Resolve::Never,
         },
         made_images: images.values().map(|image| image.name.clone()).collect(),
+        is_compose: choices.missing_images.is_some(),
         only: choices.only,
         keeps_existing: choices.keeps_existing,
         recreated: choices.recreated,
