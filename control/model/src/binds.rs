@@ -3,7 +3,9 @@
 //! A host path that keeps tasks on its node is claimed like a volume. Its name is the path itself,
 //! which no local volume can have.
 use crate::docker::{self, MountType};
-use std::{fmt, path::Path};
+use serde::{Deserialize, Serialize};
+use shoal_labels::{BINDS_IN_PLACE, LabelMap};
+use std::{collections::BTreeMap, fmt, path::Path};
 
 /// The value of the seed label if the project has no files for the volume.
 pub const NO_SEED: &str = "none";
@@ -51,6 +53,39 @@ pub fn bind_source(mount: &docker::Mount) -> Option<&str> {
 /// The seed label of a volume mount.
 pub fn seed_of(mount: &docker::Mount) -> Option<&str> {
     mount.volume_options.as_ref()?.labels.as_ref()?.get(shoal_labels::SEED).map(String::as_str)
+}
+
+/// The read-only project files that tasks on the project's node mount from the host.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct FilesInPlace {
+    /// Id of the node.
+    pub node: String,
+    /// By the mount's target.
+    pub originals: BTreeMap<String, Original>,
+}
+
+/// The host path of which an image is a copy.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Original {
+    /// The path on the node.
+    pub path: String,
+    /// The name of the image. A mount of another one comes from a rollback or from another checkout.
+    pub image: String,
+}
+
+impl FilesInPlace {
+    /// Reads a service's labels. `None` without a valid label, since the copies then still work.
+    pub fn of(labels: &impl LabelMap) -> Option<FilesInPlace> {
+        serde_json::from_str(labels.value(BINDS_IN_PLACE)?).ok()
+    }
+
+    /// The host path that takes the place of this mount of an image.
+    pub fn path_for(&self, target: &str, image: &str) -> Option<&str> {
+        let original = self.originals.get(target)?;
+        (original.image == image).then_some(&original.path)
+    }
 }
 
 /// The name of an image with project files: `STACK_files-CONTENT:ID`.

@@ -1,6 +1,6 @@
 //! A service's labels as its tasks' nodes get them. The protocol carries text, which nodes of every
 //! version can read, and each node parses that text once.
-use crate::{ServiceOptions, option_labels, scrapes::MetricsEndpoint};
+use crate::{ServiceOptions, binds::FilesInPlace, option_labels, scrapes::MetricsEndpoint};
 use serde::{Deserialize, Serialize};
 use shoal_labels::{
     Anonymous, ContainerFiles, HTTP_DRAIN, MAY_FINISH, METRICS, SCALE_CPU, START_TIMEOUT, VERIFY,
@@ -35,6 +35,8 @@ pub struct TaskConfig {
     pub keeps_anonymous_volumes: bool,
     /// Whether its container's files outlast a restart.
     pub keeps_files: bool,
+    /// The project files that it mounts from the host, if it runs on their node.
+    pub files_in_place: Option<FilesInPlace>,
 }
 
 impl TaskConfig {
@@ -51,6 +53,7 @@ impl TaskConfig {
             scales_by_cpu: labels.contains_key(SCALE_CPU),
             keeps_anonymous_volumes: Anonymous::Keep.is_in(labels),
             keeps_files: ContainerFiles::Keep.is_in(labels),
+            files_in_place: FilesInPlace::of(labels),
         }
     }
 }

@@ -288,6 +288,8 @@ labels! {
             "all tasks run on the node that has these [host paths](../data/bind-mounts.md)";
         BIND_STAMP "shoal.binds.stamp" [Tasks] PLAIN Free Form("a digest"), "",
             "changes when a project file that is mounted in place has been edited";
+        BINDS_IN_PLACE "shoal.binds.in-place" [Service] PLAIN Kept Form("a JSON object"), "",
+            "the node on which tasks get the project's [read-only files](../data/bind-mounts.md#read-only-files) instead of a copy";
         FIRST_NODE "shoal.volume.first-node" [Service] PLAIN Free Form("a node's id"), "",
             "the node on which the service's new volumes are created, if it can take the task";
         ANONYMOUS_OF "shoal.volume.anonymous-of" [Service] PLAIN OwnName Form("an earlier service's id"), "",

@@ -6,7 +6,7 @@ use crate::{
     NodeId, PlanError, Replicas, Service,
     objection::listed,
     sites::Site,
-    storage::{Bind, Facts},
+    storage::{Bind, Facts, Storage},
     survey::Nodes,
 };
 use shoal_files::PathKind;
@@ -52,12 +52,19 @@ impl<'a> Facts<'a> {
         binds: &[Bind<'a>],
         sites: &[Site<'a>],
     ) -> Result<Places<'a>, PlanError> {
+        let has_copies = binds.iter().any(|bind| matches!(bind.storage, Storage::Sent(_)));
+        let with_originals = if has_copies { self.node_with_originals() } else { None };
         // Placement groups are only a wish, and give way to where the data is.
-        let with_placement_groups = self.place(self.groups(binds, sites, true));
-        with_placement_groups.or_else(|_| self.place(self.groups(binds, sites, false)))
+        let place = |by_labels| self.place(self.groups(binds, sites, by_labels), with_originals);
+        place(true).or_else(|_| place(false))
     }
 
-    fn place(&self, groups: Vec<Group<'a, '_>>) -> Result<Places<'a>, PlanError> {
+    /// `favourite` wins among nodes that suit the groups equally.
+    fn place(
+        &self,
+        groups: Vec<Group<'a, '_>>,
+        favourite: Option<&NodeId>,
+    ) -> Result<Places<'a>, PlanError> {
         let mut popularity: BTreeMap<NodeId, Popularity> = BTreeMap::new();
         let mut open = Vec::new();
         for group in groups {
@@ -71,7 +78,7 @@ impl<'a> Facts<'a> {
         open.sort_by_key(|(group, candidates)| (candidates.len(), group.sites.is_empty()));
         let mut places = Places::default();
         for (group, candidates) in open {
-            let node = self.choose(&group, &candidates, &popularity);
+            let node = self.choose(&group, &candidates, &popularity, favourite);
             tracing::debug!(?group.services, ?node, "chose the node for services that share data");
             let Some(node) = node else { continue };
             popularity.entry(node.clone()).or_default().chosen += 1;
@@ -205,6 +212,7 @@ impl<'a> Facts<'a> {
         group: &Group<'a, '_>,
         candidates: &Nodes,
         popularity: &BTreeMap<NodeId, Popularity>,
+        favourite: Option<&NodeId>,
     ) -> Option<NodeId> {
         let survey = self.survey;
         let members = group.services.iter().map(|name| self.services[name]);
@@ -233,6 +241,7 @@ impl<'a> Facts<'a> {
                 !is_beside_project,
                 !is_asked,
                 popular,
+                favourite != Some(*id),
                 !is_near,
                 node.tasks,
             )

@@ -15,9 +15,9 @@ use crate::{
     storage::{Bind, Facts, Storage},
 };
 use shoal_files::Settlement;
-use shoal_labels::{ANONYMOUS, BIND_PATHS, FIRST_NODE};
+use shoal_labels::{ANONYMOUS, BIND_PATHS, BINDS_IN_PLACE, FIRST_NODE};
 use shoal_model::{
-    binds::{FilesImage, bind_source, seed_of},
+    binds::{FilesImage, Original, bind_source, seed_of},
     data::DataId,
     docker,
     stacks::MountRecord,
@@ -118,6 +118,8 @@ struct Planner<'a> {
     /// By service.
     sites: HashMap<&'a str, PathMap<&'a Site<'a>>>,
     homes: &'a Homes<'a>,
+    /// The originals of each service's read-only files, by their targets.
+    originals: HashMap<String, BTreeMap<String, Original>>,
     /// Writable project paths that may only hold configuration.
     maybe_read_only: BTreeSet<String>,
     plan: Plan,
@@ -175,6 +177,7 @@ fn for_files<'a>(
     }
     for service in &facts.stack.services {
         planner.label_paths(service);
+        planner.label_originals(service);
         if let Some(node) = first_nodes.get(&*service.name) {
             planner.label_first_node(service, node);
         }
@@ -197,7 +200,7 @@ fn without_survey(facts: &Facts<'_>) -> Result<Plan, PlanError> {
             return Err(PlanError::NoSurvey);
         }
         let change = plan.services.entry(service.name.clone()).or_default();
-        for name in [ANONYMOUS, BIND_PATHS, FIRST_NODE] {
+        for name in [ANONYMOUS, BIND_PATHS, BINDS_IN_PLACE, FIRST_NODE] {
             change.labels.extend(service.deployed_label(name).map(|value| (name, value.clone())));
         }
         for source in service.mounts().iter().filter_map(bind_source) {
@@ -240,6 +243,7 @@ impl<'a> Planner<'a> {
                 .collect(),
             sites: by_service,
             homes,
+            originals: HashMap::new(),
             maybe_read_only: BTreeSet::new(),
             plan: Plan::default(),
         }

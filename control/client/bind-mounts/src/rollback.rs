@@ -9,7 +9,7 @@ use crate::{
     storage::Facts,
 };
 use shoal_files::ROOT;
-use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, BIND_PATHS, FIRST_NODE};
+use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, BIND_PATHS, BINDS_IN_PLACE, FIRST_NODE};
 use shoal_model::{
     binds::NO_SEED,
     data::{DataId, project_files},
@@ -51,9 +51,9 @@ pub(crate) fn plan(facts: &Facts<'_>) -> Plan {
     for service in &facts.stack.services {
         let change = plan.services.entry(service.name.clone()).or_default();
         label_paths(facts, service, change);
-        change.removed_labels = vec![ANONYMOUS_OF, BIND_PATHS];
+        change.removed_labels = vec![ANONYMOUS_OF, BIND_PATHS, BINDS_IN_PLACE];
         let keeping = owning.contains(&*service.name).then_some(ANONYMOUS);
-        for name in [ANONYMOUS_OF, FIRST_NODE].into_iter().chain(keeping) {
+        for name in [ANONYMOUS_OF, BINDS_IN_PLACE, FIRST_NODE].into_iter().chain(keeping) {
             change.labels.extend(service.deployed_label(name).map(|value| (name, value.clone())));
         }
     }

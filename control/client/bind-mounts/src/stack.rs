@@ -36,6 +36,8 @@ pub struct Stack {
     pub origin: Origin,
     /// Whether `services` come straight from files. A revision and a bundle are deployed as they are.
     pub is_of_files: bool,
+    /// Whether the command is one of `shoal compose`.
+    pub is_compose: bool,
     /// See [`Service::data_on_several_nodes`].
     pub data_on_several_nodes: BTreeSet<DataId>,
     /// The volumes that the files declare, by their full names.

@@ -151,6 +151,11 @@ impl<'a> Facts<'a> {
                 || reports.any(|report| report.kind == PathKind::Special))
     }
 
+    /// The node on which tasks get the project's read-only files themselves, instead of a copy.
+    pub(crate) fn node_with_originals(&self) -> Option<&NodeId> {
+        if self.stack.is_compose { self.project_node.as_ref() } else { None }
+    }
+
     pub(crate) fn adopted_node(&self, data: &str) -> Option<&'a NodeId> {
         self.adopted.containing(data).next().copied()
     }

@@ -3,8 +3,8 @@ mod rules;
 use crate::*;
 use serde_json::{Value, json};
 use shoal_files::{FileIdentity, MergeSummary, PathKind, PathReport};
-use shoal_labels::{ANONYMOUS, BIND_PATHS, BINDS, FIRST_NODE, VOLUME_COPIES};
-use shoal_model::binds::FilesImage;
+use shoal_labels::{ANONYMOUS, BIND_PATHS, BINDS, BINDS_IN_PLACE, FIRST_NODE, VOLUME_COPIES};
+use shoal_model::binds::{FilesImage, FilesInPlace};
 use std::{collections::BTreeMap, error::Error};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -154,6 +154,29 @@ fn mounted(plan: &Plan, service: &str, target: &str) -> Value {
 
 fn warns(plan: &Plan, words: &str) -> bool {
     plan.notes.iter().any(|note| note.weight == Weight::Warning && note.text.contains(words))
+}
+
+#[test]
+fn only_compose_on_a_node_mounts_read_only_files_in_place_and_other_clients_keep_that() {
+    let planned = |mut case: Case, is_compose: bool, deployed: Option<&String>| {
+        case.stack.is_compose = is_compose;
+        case.local.kinds.insert("/srv/shop/certs".into(), PathKind::Directory);
+        let mounts = ["./certs:/certs/:ro", "./missing:/missing:ro", "state:/state"];
+        let labels = deployed.map(|label| (BINDS_IN_PLACE.to_owned(), label.clone()));
+        case.service("web", &mounts).deployed =
+            labels.map(|label| Deployed { labels: [label].into(), ..Deployed::default() });
+        case.plan().unwrap().services.remove("web").unwrap()
+    };
+    let web = planned(Case::on_n2(), true, None);
+    let label = &web.labels[BINDS_IN_PLACE];
+    let files: FilesInPlace = serde_json::from_str(label).unwrap();
+    let copy = web.mounts["/certs/"][0].source.as_ref().unwrap();
+    assert_eq!(files.path_for("/certs", copy), Some("/srv/shop/certs"));
+    assert_eq!(files.path_for("/certs", "shop_files-2"), None);
+    assert!(files.originals.len() == 1 && files.node == "n2" && web.labels[FIRST_NODE] == "n2");
+    assert!(!planned(Case::on_n2(), false, None).labels.contains_key(BINDS_IN_PLACE));
+    assert!(!planned(Case::outside(), true, None).labels.contains_key(BINDS_IN_PLACE));
+    assert_eq!(planned(Case::outside(), true, Some(label)).labels[BINDS_IN_PLACE], *label);
 }
 
 #[test]

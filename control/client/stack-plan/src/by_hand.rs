@@ -4,7 +4,9 @@
 //! since values may be passwords.
 use crate::{Action, Cluster, ServicePlan, Spec as _};
 use serde_json::Value;
-use shoal_labels::{ANONYMOUS, BIND_PATHS, CONTAINER_FILES, FIRST_NODE, VOLUME_COPIES};
+use shoal_labels::{
+    ANONYMOUS, BIND_PATHS, BINDS_IN_PLACE, CONTAINER_FILES, FIRST_NODE, VOLUME_COPIES,
+};
 use shoal_model::{docker::ServiceSpec, previews::comparable_spec, stacks::Outcome};
 use shoal_stackfile::IMAGE;
 use std::{
@@ -13,8 +15,8 @@ use std::{
 };
 
 /// Labels that deployments derive from the file and from the data.
-const DERIVED_LABELS: [&str; 6] =
-    [ANONYMOUS, BIND_PATHS, CONTAINER_FILES, FIRST_NODE, IMAGE, VOLUME_COPIES];
+const DERIVED_LABELS: [&str; 7] =
+    [ANONYMOUS, BIND_PATHS, BINDS_IN_PLACE, CONTAINER_FILES, FIRST_NODE, IMAGE, VOLUME_COPIES];
 /// Fields that follow from other settings.
 const DERIVED_FIELDS: [&str; 2] = ["TaskTemplate.ForceUpdate", "TaskTemplate.Placement.Platforms"];
 /// Fields of list entries that the API shows differently from a revision: ids and masked passwords.

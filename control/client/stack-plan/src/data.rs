@@ -39,6 +39,7 @@ pub(crate) fn describe(request: &Request, stack: &TypedStack, cluster: &Cluster)
         sources: sources.collect(),
         project: stack.compose_name.clone(),
         is_of_files: request.is_of_files(),
+        is_compose: request.is_compose,
         origin: request.origin(),
         volumes: volumes.collect(),
         orphans: orphans(request, cluster),

@@ -9,6 +9,7 @@ use crate::{
     standby,
     volumes::{Constraints, anonymous, mounts_data, one_copy, succession::Site},
 };
+use shoal_labels::BINDS_IN_PLACE;
 use shoal_model::{
     Service, State, Timestamp,
     bugs::{self, Bug},
@@ -168,6 +169,13 @@ fn will_have(state: &State, service: &Service, record: &Protection) -> bool {
 /// automatic, and then nobody would see a message.
 pub fn after_rollback(present: &ServiceSpec, mut previous: ServiceSpec) -> ServiceSpec {
     one_copy::after_rollback(present, &mut previous);
+    // The present label names only the present copies, so files that have changed are rolled back.
+    if let Some(labels) = &mut previous.labels {
+        labels.remove(BINDS_IN_PLACE);
+    }
+    if let Some(files) = label(present, BINDS_IN_PLACE) {
+        previous.labels.get_or_insert_default().insert(BINDS_IN_PLACE.to_owned(), files.to_owned());
+    }
     // Backups also cover the volumes that an image declares.
     let has_mounts = previous.task_template.as_ref().is_some_and(mounts_data);
     for kind in Kind::ALL.into_iter().filter(|kind| has_mounts || *kind == Kind::Backups) {

@@ -16,6 +16,7 @@ use crate::{
 use shoal_labels::{ANONYMOUS, FIRST_NODE};
 use shoal_model::{
     Availability, Load, Node, NodeState, Privileges, Service, State, Task, TaskState,
+    binds::FilesInPlace,
     bugs::{self, Bug},
     data::{CONVERSIONS, Conversion, DataId},
     docker,
@@ -173,8 +174,16 @@ impl<'a> Volumes<'a> {
 
     /// The node that has files for the task which are not worth waiting for.
     fn node_with_files(&self, task: &Task) -> Option<&'a Node> {
-        let node = self.state.nodes.get(&task.kept_files.as_ref()?.node)?;
-        takes_tasks(node).then_some(node)
+        let usable = |id: &str| self.state.nodes.get(id).filter(|node| takes_tasks(node));
+        if let Some(node) = task.kept_files.as_ref().and_then(|kept| usable(&kept.node)) {
+            return Some(node);
+        }
+        let service = self.state.services.get(&task.service_id)?;
+        // Replicas are there to be spread, and the node may be the cause of a failure.
+        if !service.is_single() || task.times.failing_since.is_some() {
+            return None;
+        }
+        usable(&FilesInPlace::of(&service.spec.labels)?.node)
     }
 
     /// The nodes that the task's volumes allow.

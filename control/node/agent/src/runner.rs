@@ -427,6 +427,7 @@ impl RunnerContext {
         expanded.map_err(|error| rejected(error.to_string()))?;
         spec.networks.extend(self.plane.node_local_networks(&task.id));
         spec.image = image;
+        self.mount_originals(assigned, &mut spec).await;
         project_files::mount_by_id(&mut spec);
         self.keep_anonymous_volumes(assigned, &mut spec).await.map_err(Stop::Rejected)?;
         let named = lost_volumes::named_volumes(&spec.mounts);

@@ -1,14 +1,15 @@
 //! Mounts of project files: read-only images and seeded volumes.
 use super::{Planner, Seed, Weight};
 use crate::{
-    Packed, PlanError, Replicas,
+    Packed, PlanError, Replicas, Service,
     stack::{joined, relative},
     storage::Bind,
 };
+use shoal_common::clean_path;
 use shoal_files::{PathKind, ROOT, Settlement};
-use shoal_labels::SEED;
+use shoal_labels::{BINDS_IN_PLACE, SEED};
 use shoal_model::{
-    binds::{NO_SEED, is_within, seed_of},
+    binds::{FilesInPlace, NO_SEED, Original, is_within, seed_of},
     docker::{self, MountType},
 };
 
@@ -21,6 +22,13 @@ impl Planner<'_> {
             image = deployed;
         } else if self.project.kind(&bind.source) == PathKind::Missing {
             self.note(Weight::Warning, bind, "does not exist, so tasks see an empty directory");
+        } else if let Some(node) = self.facts.node_with_originals() {
+            let host = self.facts.survey.hostnames([node]);
+            let text = format!("is used in place on {host}; other nodes get a read-only copy");
+            self.note(if packed.is_new { Weight::Action } else { Weight::Detail }, bind, &text);
+            let original = Original { path: bind.source.clone(), image: image.to_string() };
+            let originals = self.originals.entry(bind.service.name.clone()).or_default();
+            originals.insert(clean_path(bind.target()), original);
         } else if packed.is_new {
             let text =
                 format!("a read-only copy is sent to each node with a task ({})", packed.amount);
@@ -36,6 +44,17 @@ impl Planner<'_> {
             image_options: Some(docker::MountImageOptions { subpath: Some(ROOT.to_owned()) }),
             ..docker::Mount::default()
         }
+    }
+
+    /// Other clients keep the label, which a deployer may not change. It only applies to unchanged files.
+    pub(super) fn label_originals(&mut self, service: &Service) {
+        let label = match self.facts.node_with_originals() {
+            Some(node) => self.originals.remove(&service.name).map(|originals| {
+                serde_json::json!(FilesInPlace { node: node.0.clone(), originals }).to_string()
+            }),
+            None => service.deployed_label(BINDS_IN_PLACE).cloned(),
+        };
+        self.change(service).labels.extend(label.map(|label| (BINDS_IN_PLACE, label)));
     }
 
     /// The bind's own volume, and below it the volumes that earlier deployments made for its parts.

@@ -7,7 +7,7 @@ use std::{convert::Infallible, future::pending, path::Path, time::Duration};
 use tokio::sync::watch;
 
 /// The server of a network file system may not respond.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl RunnerContext {
     /// Follows the task's orders, because a label can give paths to a task that already runs.

@@ -1,10 +1,10 @@
-//! Brings a project's files to a task: as a read-only image, or merged into a volume.
-use super::{Order, RunnerContext, Stop, stop_requested};
+//! Brings a project's files to a task: as a read-only image, in place, or merged into a volume.
+use super::{Order, RunnerContext, Stop, host_paths::LOOK_TIMEOUT, stop_requested};
 use crate::failure::Failure;
 use anyhow::Context as _;
 use sha2::{Digest as _, Sha256};
 use shoal_common::spawn_blocking;
-use shoal_containers::{ContainerSpec, Mount};
+use shoal_containers::{BindOptions, ContainerSpec, Mount};
 use shoal_files::{REPOSITORY_LABEL, ROOT, SeededVolume};
 use shoal_image_sharing::{ProvideError, Wanted};
 use shoal_images::{Image, ImageStore, Reference};
@@ -13,8 +13,13 @@ use shoal_model::{
     binds::{FilesImage, mounts_of, seed_of},
     docker,
 };
-use shoal_volumes::Volumes;
-use std::{future::ready, sync::Arc, time::Duration};
+use shoal_volumes::{Volumes, within};
+use std::{
+    future::ready,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{sync::watch, time::sleep};
 
 /// The leader learns of a new image a moment after its manager has it.
@@ -69,6 +74,28 @@ impl RunnerContext {
             seeded.map_err(|error| Stop::Rejected(format!("{error:#}").into()))?;
         }
         Ok(())
+    }
+
+    /// On the project's node, mounts the host's files instead of their copies, so that the task sees
+    /// later changes. A copy remains in use if its original is gone, as after a CI job.
+    pub(super) async fn mount_originals(&self, assigned: &AssignedTask, spec: &mut ContainerSpec) {
+        let files = assigned.config().files_in_place.as_ref();
+        let Some(files) = files.filter(|files| files.node == self.node_id) else { return };
+        for mount in &mut spec.mounts {
+            let Mount::Image(copy) = mount else { continue };
+            let Some(path) = files.path_for(&copy.target.to_string_lossy(), &copy.image) else {
+                continue;
+            };
+            let source = PathBuf::from(path);
+            let probed = source.clone();
+            let exists = spawn_blocking(move || within(&probed, LOOK_TIMEOUT, Path::exists)).await;
+            tracing::debug!(task = assigned.task.id, path, ?exists, "looked for project files");
+            if matches!(exists, Ok(Some(true))) {
+                let target = copy.target.clone();
+                let options = BindOptions::default();
+                *mount = Mount::Bind { source, target, read_only: true, options };
+            }
+        }
     }
 
     fn seeding(&self, assigned: &AssignedTask, mount: &docker::Mount) -> Option<Seeding> {
