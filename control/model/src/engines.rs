@@ -2,7 +2,10 @@
 //! knows neither, but they may write a stack's data, or have its former data.
 use crate::{Timestamp, binds::is_system_path, data::DataId};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 /// The daemon that has a container or a volume.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -30,6 +33,8 @@ pub struct EngineReport {
     pub projects: BTreeSet<String>,
     /// The takeovers that have begun on this node, and were not undone.
     pub takeovers: Vec<TakeoverMark>,
+    /// The paths that each requested image declares with `VOLUME`, if Shoal has the image here.
+    pub image_volumes: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// Docker on a node.

@@ -122,7 +122,7 @@ pub(crate) fn unnamed_uses<'a>(facts: &Facts<'a>, plan: &Plan) -> Vec<Use<'a>> {
     let mut uses = Vec::new();
     for service in &facts.stack.services {
         let change = plan.services.get(&service.name);
-        for mount in service.mounts() {
+        for mount in service.mounts().iter().chain(&uncovered_volumes(facts, service)) {
             let target = target_of(mount);
             let is_replaced = change.is_some_and(|change| change.mounts.contains_key(target));
             if !is_replaced
@@ -143,6 +143,30 @@ pub(crate) fn unnamed_uses<'a>(facts: &Facts<'a>, plan: &Plan) -> Vec<Use<'a>> {
         }
     }
     uses
+}
+
+/// The image's volumes that a mount of the service used to replace, and no longer does. They also
+/// hide the data of a mount that has moved to a parent directory.
+fn uncovered_volumes(facts: &Facts<'_>, service: &Service) -> Vec<docker::Mount> {
+    let Some(declared) = facts.survey.image_volumes(&service.image_names()) else {
+        return Vec::new();
+    };
+    let mut open = declared.clone();
+    for mount in service.mounts() {
+        open.remove(&clean_path(target_of(mount)));
+    }
+    if open.is_empty() {
+        return Vec::new();
+    }
+    let records = facts.past.mounts.iter().map(|former| &former.record);
+    let own = records.filter(|record| record.service == service.name);
+    let uncovered = own.filter(|record| open.remove(&clean_path(&record.target)));
+    let mounts = uncovered.map(|record| docker::Mount {
+        typ: Some(MountType::VOLUME),
+        target: Some(record.target.clone()),
+        ..docker::Mount::default()
+    });
+    mounts.collect()
 }
 
 impl Guard<'_> {

@@ -179,6 +179,7 @@ impl Stack {
                 .extend(service.mounts().iter().filter_map(bound_directory).map(str::to_owned));
             request.services.insert(service.name.clone(), service.template.clone());
             request.wants_engines |= self.has_new_mounts(service);
+            request.images.extend(service.image_names());
             if !service.mounts().is_empty() || service.deployed_label(ANONYMOUS).is_some() {
                 let mut spec = service.outline.clone();
                 if !self.data_with_one_copy(service).is_empty() {
@@ -258,7 +259,9 @@ impl Stack {
         };
         let is_scaled =
             deployed.is_stopped != service.is_stopped || deployed.replicas != service.replicas;
-        is_scaled || !service.mounts().iter().all(is_unchanged)
+        is_scaled
+            || deployed.mounts.len() > service.mounts().len()
+            || !service.mounts().iter().all(is_unchanged)
     }
 
     /// Whether the cluster has any of its services.
@@ -300,6 +303,18 @@ impl Service {
 
     pub(crate) fn deployed_mounts(&self) -> &[docker::Mount] {
         self.deployed.as_ref().map_or(&[], |deployed| &deployed.mounts)
+    }
+
+    /// The names under which nodes may have its image. They pull a deployed one by its digest.
+    pub(crate) fn image_names(&self) -> Vec<String> {
+        let is_pinned = |deployed: &&String| {
+            let tagged = deployed.split_once('@').map(|(tagged, _)| tagged);
+            tagged.is_some_and(|it| {
+                it == self.image || it.strip_suffix(":latest") == Some(&self.image)
+            })
+        };
+        let pinned = self.deployed.iter().map(|deployed| &deployed.image).filter(is_pinned);
+        pinned.chain([&self.image]).cloned().collect()
     }
 
     pub(crate) fn deployed_label(&self, name: &str) -> Option<&String> {

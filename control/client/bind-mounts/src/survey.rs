@@ -41,6 +41,8 @@ pub struct SurveyRequest {
     /// Whether nodes should describe their containers and the content of these volumes. That is
     /// needless while no service or mount is new.
     pub wants_engines: bool,
+    /// The images whose `VOLUME` paths they should add.
+    pub images: BTreeSet<String>,
 }
 
 impl SurveyRequest {
@@ -264,6 +266,12 @@ impl Survey {
 
     pub(crate) fn engines(&self) -> impl Iterator<Item = (&NodeId, &EngineReport)> {
         self.nodes.iter().filter_map(|(id, node)| Some((id, node.engines.as_ref()?)))
+    }
+
+    /// The `VOLUME` paths of the first of these images that a node has.
+    pub(crate) fn image_volumes(&self, names: &[String]) -> Option<&BTreeSet<String>> {
+        let mut all = names.iter();
+        all.find_map(|name| self.engines().find_map(|(_, report)| report.image_volumes.get(name)))
     }
 
     pub(crate) fn silent_nodes(&self) -> Nodes {

@@ -87,6 +87,34 @@ fn record(service: &str) -> MountRecord {
 }
 
 #[test]
+fn a_mount_does_not_leave_a_path_at_which_its_image_would_put_an_empty_volume() {
+    for (mounts, declared, stops) in [
+        (&["rows:/db"][..], "/db/data", true),
+        (&[], "/db/data", true),
+        (&["rows:/db"], "/db", false),
+        (&["rows:/db"], "/db/log", false),
+        (&["rows:/db/data/"], "/db/data", false),
+    ] {
+        let mut case = Case::on_n2();
+        case.service("shop_db", mounts).image = "db".into();
+        case.runs("n2", "rows:/db/data").image = "db:latest@sha256:1".into();
+        case.claim("rows", "n2", "shop_db");
+        assert!(case.stack.survey_request().wants_engines);
+        let node = case.survey.nodes.get_mut(&id("n2")).unwrap();
+        let report = PathReport { kind: PathKind::Directory, ..PathReport::default() };
+        node.volumes.insert("rows".into(), report);
+        let volumes = &mut node.engines.get_or_insert_default().image_volumes;
+        volumes.insert("db:latest@sha256:1".into(), [declared.to_owned()].into());
+        assert_eq!(case.plan().is_err(), stops, "{mounts:?} {declared}");
+        if stops {
+            assert!(case.refusal().contains("shop_db at /db/data would get empty storage"));
+            case.stack.consents.leave_data.push("rows".into());
+            case.plan().unwrap();
+        }
+    }
+}
+
+#[test]
 fn a_renamed_service_does_not_start_beside_its_predecessor() {
     let mut case = Case::on_n2();
     case.service("shop_postgres", &["./data:/d"]);

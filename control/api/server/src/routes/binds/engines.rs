@@ -4,25 +4,38 @@ use crate::{
     cluster::Cluster,
     context::ApiContext,
     error::{Answer, ApiError},
-    routes::ok,
+    routes::{images::blocking, ok},
 };
 use axum::extract::State;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde_json::json;
 use shoal_bind_mounts::NodeId;
-use shoal_common::spawn_blocking;
+use shoal_common::{clean_path, spawn_blocking};
 use shoal_engines::PROJECT_LABEL;
 use shoal_model::{
     Node,
     engines::{Container, DockerState, EngineReport},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const REPORT: &str = "/shoal/node-binds/engines";
 
-pub(super) async fn report(State(ctx): State<ApiContext>) -> Answer {
-    Ok(ok(json!(of_this_node(&ctx).await?)))
+/// The body lists the images whose volumes are wanted. A 0.7.0 manager sends none.
+pub(super) async fn report(State(ctx): State<ApiContext>, body: Bytes) -> Answer {
+    let list: &[u8] = if body.is_empty() { b"[]" } else { &body };
+    let wanted: Vec<String> = serde_json::from_slice(list)
+        .map_err(|error| ApiError::bad(format!("invalid JSON: {error}")))?;
+    let image_volumes = blocking(&ctx, move |images| {
+        let declared = wanted.into_iter().filter_map(|name| {
+            let image = images.resolve(&name).ok()?;
+            let paths = image.config.config().iter().flat_map(|config| config.volumes()).flatten();
+            Some((name, paths.map(|path| clean_path(path)).collect()))
+        });
+        Ok(declared.collect())
+    });
+    let image_volumes = image_volumes.await?;
+    Ok(ok(json!(EngineReport { image_volumes, ..of_this_node(&ctx).await? })))
 }
 
 pub(super) async fn of_this_node(ctx: &ApiContext) -> Result<EngineReport, ApiError> {
@@ -44,8 +57,13 @@ pub(super) async fn of_this_node(ctx: &ApiContext) -> Result<EngineReport, ApiEr
 }
 
 /// Lacks the nodes that do not respond.
-pub(super) async fn collect(cluster: &Cluster, nodes: &[Node]) -> BTreeMap<NodeId, EngineReport> {
-    let asked = nodes.iter().map(|node| cluster.post_at(node, REPORT, Bytes::new(), NODE_TIMEOUT));
+pub(super) async fn collect(
+    cluster: &Cluster,
+    nodes: &[Node],
+    images: &BTreeSet<String>,
+) -> BTreeMap<NodeId, EngineReport> {
+    let body = Bytes::from(json!(images).to_string());
+    let asked = nodes.iter().map(|node| cluster.post_at(node, REPORT, body.clone(), NODE_TIMEOUT));
     let mut reports = BTreeMap::new();
     for (node, response) in nodes.iter().zip(join_all(asked).await) {
         match response.map(|body| serde_json::from_slice::<EngineReport>(&body)) {

@@ -60,7 +60,7 @@ pub(super) async fn survey(
     let Some(cluster) = cluster else { return Ok(ok(json!(survey))) };
     let nodes = ctx.read(|state| Vec::from_iter(state.nodes.values().cloned()))?;
     if request.wants_engines {
-        let mut reports = engines::collect(&cluster, &nodes).await;
+        let mut reports = engines::collect(&cluster, &nodes, &request.images).await;
         ctx.read(|state| {
             let Some(scope) = limits.scope(state) else { return };
             for report in reports.values_mut() {
