@@ -53,6 +53,8 @@ pub struct Objections {
     pub command: String,
     /// Its words that follow the flags.
     pub arguments: String,
+    /// The services that the objections name, or else the stack.
+    pub subjects: Vec<String>,
     /// The most dangerous comes first.
     pub all: Vec<Objection>,
 }
@@ -85,7 +87,6 @@ impl Remedy {
 
 impl fmt::Display for Objections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "this deployment would endanger data, so nothing was changed.")?;
         // Objections that offer the same choices are answered together, with one command.
         let mut groups: BTreeMap<_, Vec<&Objection>> = BTreeMap::new();
         for objection in &self.all {
@@ -93,7 +94,6 @@ impl fmt::Display for Objections {
             groups.entry((objection.rule, choices)).or_default().push(objection);
         }
         for ((_, choices), group) in &groups {
-            writeln!(f)?;
             for objection in group {
                 writeln!(f, "{}", objection.danger)?;
                 objection.files.iter().try_for_each(|file| writeln!(f, "    {file}"))?;
@@ -102,10 +102,10 @@ impl fmt::Display for Objections {
                 writeln!(f, "  {intention}:")?;
                 self.write_commands(f, group.iter().map(|objection| &objection.remedies[index]))?;
             }
+            writeln!(f)?;
         }
-        let Some((first, others)) = self.all.split_first() else { return Ok(()) };
-        write!(f, "\nStopped: {}", first.danger)?;
-        if others.is_empty() { Ok(()) } else { write!(f, " (and {} more above)", others.len()) }
+        // A CI system may show only the last line.
+        write!(f, "Nothing was changed, to protect the data of {}", listed(&self.subjects))
     }
 }
 

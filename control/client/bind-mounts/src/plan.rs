@@ -144,7 +144,14 @@ pub fn plan(stack: &Stack, survey: &Survey, project: &mut dyn Project) -> Result
     let mut seen = BTreeSet::new();
     all.retain(|objection| seen.insert(objection.danger.clone()));
     all.sort_by_key(|objection| objection.rule);
+    let words: BTreeSet<&str> = all.iter().flat_map(|it| it.danger.split([' ', ','])).collect();
+    let names = stack.services.iter().map(|service| service.name.clone());
+    let mut subjects = Vec::from_iter(names.filter(|name| words.contains(name.as_str())));
+    if subjects.is_empty() {
+        subjects.push(stack.name.clone());
+    }
     Err(PlanError::Stopped(Objections {
+        subjects,
         command: stack.command.clone(),
         arguments: stack.arguments.clone(),
         all,

@@ -19,6 +19,12 @@ impl Case {
     }
 
     #[track_caller]
+    fn stops_because(&mut self, cause: &str) {
+        let text = self.refusal();
+        assert_eq!(text.lines().filter(|line| line.ends_with(cause)).count(), 1, "{text}");
+    }
+
+    #[track_caller]
     fn advises(&mut self, first_command: &str) {
         let text = self.refusal();
         let mut remedies = text.lines().skip_while(|line| !line.ends_with(':'));
@@ -121,15 +127,13 @@ fn a_renamed_service_does_not_start_beside_its_predecessor() {
     case.orphan("shop_db", "./data:/d");
     let danger = "shop_postgres would be a second writer of /srv/shop/data, which the orphaned service shop_db still writes";
     let expected = format!(
-        "this deployment would endanger data, so nothing was changed.
-
-{danger}
+        "{danger}
   To remove the former service first, and keep its data:
     deploy --prune
   If both may write it at the same time:
     deploy --share-data /srv/shop/data
 
-Stopped: {danger}"
+Nothing was changed, to protect the data of shop_postgres"
     );
     assert_eq!(case.refusal(), expected);
     case.stack.orphans[0].fate = Fate::Pruned;
@@ -210,7 +214,7 @@ fn a_renamed_volume_passes_only_if_the_old_one_is_known_to_be_empty_or_the_new_o
     case.volume("shop_old", PathKind::Empty);
     case.plan().unwrap();
     case.node("n1").volumes.clear();
-    assert!(case.refusal().ends_with("its data may be in shop_old on n1"));
+    case.stops_because("its data may be in shop_old on n1");
     case.volume("shop_new", PathKind::Empty);
     case.advises("shoal volume convert shop_old shop_new");
     case.volume("shop_new", PathKind::Directory);
@@ -237,7 +241,7 @@ fn a_volume_does_not_start_empty_beside_the_compose_project_s() {
     let plan = case.plan().unwrap();
     assert!(plan.mounts[0].is_new && warns(&plan, "n3 did not respond"));
     case.engines("n2").docker = DockerState::Unreadable("denied".into());
-    assert!(case.refusal().ends_with("Docker on n2 may have its data: denied"));
+    case.stops_because("Docker on n2 may have its data: denied");
     case.engines("n2").volumes.push(EngineVolume {
         engine: Engine::Docker,
         name: "old_rows".into(),
@@ -289,11 +293,11 @@ fn only_a_service_with_several_copies_may_create_its_external_volume() {
     let mut case = Case::outside();
     case.service("shop_db", &["rows:/d"]);
     case.declare("rows", "rows");
-    assert!(case.refusal().ends_with("the external volume rows was not found"));
+    case.stops_because("the external volume rows was not found");
     case.stack.services[0].replicas = Replicas::Global;
     case.plan().unwrap();
     case.stack.services[0].replicas = Replicas::Several;
-    assert!(case.refusal().ends_with("was not found"));
+    case.stops_because("was not found");
     case.volume("rows", PathKind::Empty);
     case.plan().unwrap();
 }
