@@ -43,8 +43,6 @@ impl<'a> Lineage<'a> {
         for service in &facts.stack.services {
             wanted.extend(service.mounts().iter().map(|mount| (&*service.name, target_of(mount))));
         }
-        let images = facts.stack.services.iter().map(|service| &service.image);
-        let programs: HashSet<_> = images.map(|image| software(&facts.stack.name, image)).collect();
         let mut formers: HashMap<Clue<'a>, VecDeque<_>> = HashMap::new();
         let mut abandoned = Vec::new();
         for former in &facts.past.mounts {
@@ -63,11 +61,8 @@ impl<'a> Lineage<'a> {
                 if has_moved
                     || former.age <= MAX_AGE && facts.content_of(&former.record).may_exist()
                 {
-                    // A removed service causes no warning, so any successor counts if its software is gone.
-                    let is_replaced = former.age > 0 && !programs.contains(&former.software);
-                    let software = if is_replaced { None } else { former.software };
                     clues.extend([
-                        Clue::SoftwareAndTarget(software, target),
+                        Clue::SoftwareAndTarget(former.software, target),
                         Clue::Service(service),
                     ]);
                     if former.age == 0 && !has_moved && !mounted.meets(data) {

@@ -1,7 +1,7 @@
 //! Finds a new service's mounts in the stack that was last deployed from the same project.
 //!
 //! The survey lists only stacks with evidence of that. A directory may have held another project
-//! since, so a mount must also have the same target, and the same service, source or software.
+//! since, so a mount must also have the same target, and the same software, or the same service and source.
 use super::Use;
 use crate::{PastMount, past::software, storage::Facts};
 use shoal_model::{data::DataId, stacks::MountRecord};
@@ -32,10 +32,20 @@ impl<'a> Relatives<'a> {
     pub(super) fn of(facts: &Facts<'a>, uses: impl Iterator<Item = &'a Use<'a>>) -> Relatives<'a> {
         let stack = facts.stack.name.as_str();
         let wanted: HashSet<_> = uses.flat_map(|used| sought(stack, used)).collect();
+        let has_unknown_software =
+            facts.stack.services.iter().any(|it| software(stack, &it.image).is_none());
         let others = facts.survey.earlier.iter().filter(|past| {
             past.stack != stack && !matches!(past.record.data, DataId::Anonymous(_))
         });
-        let related = others.clone().filter(|past| !common_keys(past, &wanted).is_empty());
+        // Unrelated programs often have one name in common, such as a volume `data` at `/data`.
+        let is_same_project = |past: &&PastMount| {
+            let keys = common_keys(past, &wanted);
+            let may_be_same_software = has_unknown_software
+                || past.software().is_none()
+                || wanted.contains(&software_key(past.software(), &past.record));
+            keys.len() > 1 || !keys.is_empty() && may_be_same_software
+        };
+        let related = others.clone().filter(is_same_project);
         let chosen = choose(facts, related);
         tracing::debug!(stack, ?chosen, "looked for the stack's former name");
         let mut mounts: HashMap<_, VecDeque<_>> = HashMap::new();
