@@ -115,7 +115,7 @@ impl Needs {
             else {
                 continue;
             };
-            if !source.contains("{{") {
+            if !DataId::parse(source).is_template() {
                 self.volumes.insert(source.clone());
                 continue;
             }

@@ -65,7 +65,8 @@ impl<'a> Facts<'a> {
         // Each of these replicas already has its own data.
         let is_spread =
             was_free && service.replicas == Replicas::Several && self.running(bind).len() > 1;
-        bind.host_path().is_some_and(|path| !path.contains("{{"))
+        bind.host_path().is_some()
+            && !bind.is_template()
             && service.replicas != Replicas::Global
             && !self.is_system(bind)
             && !is_spread

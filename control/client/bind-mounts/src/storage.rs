@@ -49,6 +49,11 @@ impl Bind<'_> {
         self.mount.read_only != Some(true)
     }
 
+    /// Whether its source depends on the task or its node.
+    pub(crate) fn is_template(&self) -> bool {
+        DataId::of_mount(self.mount).is_some_and(|written| written.is_template())
+    }
+
     pub(crate) fn host_path(&self) -> Option<&str> {
         if let Storage::Host(path) = &self.storage { Some(path) } else { None }
     }
@@ -243,8 +248,9 @@ impl<'a> Facts<'a> {
                 let Some(given) = bind_source(mount) else { continue };
                 let written = self.stack.sources.get(given).copied().unwrap_or_default();
                 let source = clean_path(given);
+                let is_template = DataId::parse(&source).is_template();
                 let is_of_project =
-                    !source.contains("{{") && (written.is_relative || self.means_project(&source));
+                    !is_template && (written.is_relative || self.means_project(&source));
                 let storage = Storage::Host(source.clone());
                 let creates = written.creates;
                 let deployed = by_target.get(target_of(mount)).copied();

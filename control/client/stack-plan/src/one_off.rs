@@ -69,9 +69,10 @@ impl OneOff {
         let mut spec = service.spec;
         let origin = spec.name().to_owned();
         // The job has another name and slot, so it would get another, empty volume.
-        let mut sources = spec.mounts().iter().filter_map(|mount| mount.source.as_ref());
-        if let Some(source) = sources.find(|source| source.contains("{{")) {
-            return Err(PlanError::TemplatedMount { service: origin, mount: source.clone() });
+        if let Some(data) =
+            spec.mounts().iter().filter_map(DataId::of_mount).find(DataId::is_template)
+        {
+            return Err(PlanError::TemplatedMount { service: origin, mount: data.into() });
         }
         let node = live.and_then(|live| node_with_data(&spec, live));
         spec.name = Some(self.name.clone());

@@ -61,7 +61,7 @@ fn data_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
 fn why_not_path(state: &State, service: &Service, path: &str) -> Option<&'static str> {
     if is_system_path(path) {
         Some("is a system path")
-    } else if path.contains("{{") {
+    } else if DataId::parse(path).is_template() {
         Some("has a template in its path")
     } else if nodes(state, service).any(|node| is_on_network(node, path)) {
         Some("is on a network file system")

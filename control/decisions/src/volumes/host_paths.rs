@@ -7,6 +7,7 @@ use shoal_labels::{BIND_PATHS, BINDS, Binds};
 use shoal_model::{
     Node, Service, State, Task,
     binds::{bind_source, is_system_path, mounts_of, overlap},
+    data::DataId,
     docker,
 };
 use std::path::Path;
@@ -62,5 +63,5 @@ pub(super) fn formerly_kept<'a>(state: &'a State, task: &Task) -> Option<FormerC
 pub(crate) fn written(template: &docker::TaskSpec) -> impl Iterator<Item = String> {
     let writable = mounts_of(template).iter().filter(|mount| mount.read_only != Some(true));
     let sources = writable.filter_map(bind_source).map(clean_path);
-    sources.filter(|path| !is_system_path(path) && !path.contains("{{"))
+    sources.filter(|path| !is_system_path(path) && !DataId::parse(path).is_template())
 }

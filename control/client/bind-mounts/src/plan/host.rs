@@ -175,7 +175,7 @@ impl<'a> Planner<'a> {
         let nodes =
             home.map_or_else(|| survey.suitable([&*bind.service.name]), |it| Nodes::from([it]));
         let lacking =
-            if path.contains("{{") { Nodes::new() } else { &survey.lacking(path) & &nodes };
+            if bind.is_template() { Nodes::new() } else { &survey.lacking(path) & &nodes };
         let is_nowhere = !lacking.is_empty() && lacking == nodes;
         let is_system = self.facts.is_system(bind);
         if is_nowhere && !bind.creates && !bind.is_deployed() {

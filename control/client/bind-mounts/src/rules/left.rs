@@ -385,5 +385,5 @@ impl Guard<'_> {
 }
 
 pub(super) fn is_template(used: &Use<'_>) -> bool {
-    used.mount.source.as_ref().is_some_and(|source| source.contains("{{"))
+    DataId::of_mount(&used.mount).is_some_and(|written| written.is_template())
 }
