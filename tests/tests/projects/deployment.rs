@@ -5,7 +5,7 @@ use crate::{
     model::Model,
     project::Project,
     safety,
-    stand_in::{DEPLOYMENT_LABEL, READY, SERVICE_LABEL, StandIns},
+    stand_in::{DEPLOYMENT_LABEL, SERVICE_LABEL, StandIns},
     view::View,
 };
 use anyhow::{Context as _, ensure};
@@ -21,6 +21,8 @@ use std::{
 
 /// Ends a client that hangs, so that the other projects still run.
 const CLIENT_TIMEOUT: &str = "10m";
+
+const UP: [&str; 4] = ["up", "--detach", "--no-build", "--pull=never"];
 
 pub(crate) struct Deployment<'a> {
     hosts: &'a Hosts,
@@ -62,7 +64,7 @@ impl<'a> Deployment<'a> {
 
     /// Asks Compose what the project's own files mean on this side.
     pub(crate) fn model(&self) -> anyhow::Result<Model> {
-        let printed = Outcome::of(self.compose().args(["config", "--format", "json"]))?;
+        let printed = Outcome::of(self.docker_compose().args(["config", "--format", "json"]))?;
         ensure!(printed.status.success(), "{}", error_of(&printed));
         Ok(serde_json::from_str(&printed.stdout)?)
     }
@@ -106,15 +108,37 @@ impl<'a> Deployment<'a> {
         Ok(fs::write(path, stand_ins.override_file(&self.name, release))?)
     }
 
+    pub(crate) fn side(&self) -> Side {
+        self.side
+    }
+
     pub(crate) fn dry_run(&self) -> anyhow::Result<Outcome> {
         Outcome::of(self.stack_deploy().arg("--dry-run"))
     }
 
     pub(crate) fn up(&self) -> anyhow::Result<Outcome> {
         match self.side {
-            Side::Compose => self.run_compose(&["up", "--detach", "--no-build", "--pull=never"]),
+            Side::Compose => self.run_compose(&UP),
             Side::Node | Side::Outside => Outcome::of(&mut self.stack_deploy()),
         }
+    }
+
+    /// Deploys with this side's Compose, restarts, stops and starts the services, and returns the view.
+    pub(crate) fn view_after_restarts(&self, stand_ins: &StandIns<'_>) -> anyhow::Result<View> {
+        let model = stand_ins.model;
+        // Compose does not wait for a step that it restarts, so the step's writes would be a race.
+        let lasting = model.services.keys().filter(|service| !model.runs_once(service));
+        let with_services =
+            |verb| Vec::from_iter([verb].into_iter().chain(lasting.clone().map(String::as_str)));
+        let mut view = View::default();
+        for command in
+            [UP.to_vec(), with_services("restart"), with_services("stop"), with_services("start")]
+        {
+            let outcome = self.run_compose(&command)?;
+            ensure!(outcome.status.success(), "`{}` fails: {}", command[0], error_of(&outcome));
+            view = self.view(stand_ins)?;
+        }
+        Ok(view)
     }
 
     /// Runs the probe in each container, after all of them have written to their mounts.
@@ -127,12 +151,13 @@ impl<'a> Deployment<'a> {
                 if stand_ins.model.runs_once(service) {
                     continue;
                 }
-                let logs = format!("/containers/{}/logs?stdout=1", container.id);
+                let container = Ready { node, service: service.clone(), id: container.id };
                 wait_for(&format!("the stand-in of {service}"), patiently(), || {
-                    ensure!(request(node, "GET", &logs, "")?.contains(READY), "it is not ready");
+                    let answer = container.exec(&stand_ins.greeting(service))?;
+                    ensure!(answer.trim() == service, "it answers {answer:?}");
                     Ok(())
                 })?;
-                ready.push(Ready { node, service: service.clone(), id: container.id });
+                ready.push(container);
             }
         }
         let mut view = View::default();
@@ -180,15 +205,27 @@ impl<'a> Deployment<'a> {
         get(node, &format!("/containers/json?filters={filters}"))
     }
 
-    fn compose(&self) -> Command {
+    fn docker_compose(&self) -> Command {
         let mut command = self.client(&self.hosts.compose);
-        command.args(["--progress=quiet", "--project-name", &self.name]);
+        command.arg("--progress=quiet");
+        self.with_project(command)
+    }
+
+    fn with_project(&self, mut command: Command) -> Command {
+        command.args(["--project-name", &self.name]);
         command.args(self.project.files.iter().flat_map(|file| ["-f", file]));
         command
     }
 
     fn run_compose(&self, arguments: &[&str]) -> anyhow::Result<Outcome> {
-        Outcome::of(self.compose().arg("-f").arg(self.override_file()).args(arguments))
+        let mut command = if self.side == Side::Compose {
+            self.docker_compose()
+        } else {
+            let mut shoal = self.client(&self.hosts.shoal);
+            shoal.arg("compose");
+            self.with_project(shoal)
+        };
+        Outcome::of(command.arg("-f").arg(self.override_file()).args(arguments))
     }
 
     fn stack_deploy(&self) -> Command {

@@ -1,12 +1,15 @@
 # All that runs in a project's containers. A project may mount over /bin, so every program is named
 # by its path.
 bb=/.stand-in/busybox
+# It is outside all mounts, and so shows how often this container's own files have seen a start.
+starts=/.stand-in/starts
 
 # start SERVICE PORT|once PATH...: writes to each mount, and then answers with the service's name.
 # Each write appends one newline, so the result shows how many containers wrote, in whatever order.
 start() {
     local service="$1" port="$2" index=0 path
     shift 2
+    echo >>$starts
     for path; do
         index=$((index + 1))
         [ ! -d "$path" ] || path=$path/written-by-$service-$index-$STAND_IN_RELEASE
@@ -14,8 +17,6 @@ start() {
     done
     [ "$port" != once ] || exit 0
     $bb nc -ll -p "$port" -e $bb echo "$service" &
-    until $bb nc 127.0.0.1 "$port" </dev/null; do $bb usleep 20000; done
-    echo stand-in is ready
     wait
 }
 

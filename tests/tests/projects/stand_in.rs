@@ -9,8 +9,6 @@ use shoal_images::testimage::busybox_archive;
 use std::{fs, path::Path};
 
 pub(crate) const DIRECTORY: &str = "/.stand-in";
-/// What a stand-in logs after it has written to its mounts and listens.
-pub(crate) const READY: &str = "stand-in is ready";
 /// Container labels, with the names of the deployment and of the service.
 pub(crate) const DEPLOYMENT_LABEL: &str = "stand-in.deployment";
 pub(crate) const SERVICE_LABEL: &str = "stand-in.service";
@@ -58,8 +56,6 @@ impl StandIns<'_> {
         file
     }
 
-    /// Nothing is added under `deploy`, not even a shorter `monitor`: Shoal would take the file for
-    /// one that was written for a cluster.
     fn overrides(&self, name: &str, service: &Service) -> Vec<String> {
         let mut lines = Vec::from_iter(REMOVED.split(' ').map(|key| format!("{key}: !reset null")));
         lines.push(format!("image: {IMAGE}"));
@@ -94,6 +90,11 @@ impl StandIns<'_> {
         shell(&format!("start {} {port} {}", quoted(name), targets.join(" ")))
     }
 
+    /// The command that prints the service's name once its container has written to its mounts.
+    pub(crate) fn greeting(&self, service: &str) -> Vec<String> {
+        shell(&format!("$bb nc 127.0.0.1 {} </dev/null", self.listener(service)))
+    }
+
     /// The command that prints what a container of this service sees, and then `end`.
     pub(crate) fn probe(&self, service: &Service) -> Vec<String> {
         let mounts = self.model.mounts(service);
@@ -104,7 +105,7 @@ impl StandIns<'_> {
         let pruned = unlisted.iter().chain(&given);
         let pruned = String::from_iter(pruned.map(|p| format!(" -path {} -prune -o", quoted(p))));
 
-        let mut lines = vec!["exec 2>/dev/null; variables".to_owned()];
+        let mut lines = vec!["exec 2>/dev/null; variables; content $starts".to_owned()];
         let data = mounts.iter().filter(|mount| safety::is_data(mount));
         lines.extend(data.map(|mount| format!("tree {}{pruned}", quoted(&mount.target))));
         lines.extend(unlisted.iter().map(|path| format!("kind {}", quoted(path))));

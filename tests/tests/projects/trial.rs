@@ -16,6 +16,8 @@ use std::{thread, time::Duration};
 
 /// The first deployment and the update.
 const RELEASES: [u8; 2] = [1, 2];
+/// The release that Compose's own commands deploy, restart, stop and start.
+const RESTARTED: u8 = 3;
 /// Names reach other nodes a moment after their tasks run, so a view in which they differ is taken
 /// again after each of these pauses.
 const PAUSES: [Duration; 3] =
@@ -67,7 +69,7 @@ impl Trial<'_> {
     }
 }
 
-/// Returns the control's view of each release.
+/// Returns the control's view of each release, and then the one after the restarts.
 fn record(deployment: &Deployment<'_>, stand_ins: &StandIns<'_>) -> anyhow::Result<Vec<View>> {
     let mut views = Vec::new();
     for release in RELEASES {
@@ -79,6 +81,8 @@ fn record(deployment: &Deployment<'_>, stand_ins: &StandIns<'_>) -> anyhow::Resu
         views.push(view);
         deployment.edit(stand_ins.model)?;
     }
+    deployment.set_release(stand_ins, RESTARTED)?;
+    views.push(deployment.view_after_restarts(stand_ins)?);
     Ok(views)
 }
 
@@ -99,11 +103,11 @@ fn compare(
             ensure!(!up.status.success(), "only the dry run fails: {error}");
             ensure!(dry_run.status.code() == Some(1), "the dry run crashes or hangs: {error}");
             verdict.add(&step, Verdict::new(Class::Explained, format!("rejected: {error}")));
-            break;
+            return Ok(verdict);
         }
         if !up.status.success() {
             verdict.add(&step, Verdict::of_failure(&error_of(&up), &said));
-            break;
+            return Ok(verdict);
         }
         let mut differences = deployment.view(stand_ins)?.differences(expected);
         for pause in PAUSES {
@@ -114,6 +118,13 @@ fn compare(
         }
         verdict.add(&step, Verdict::of_differences(&differences, &said));
         deployment.edit(stand_ins.model)?;
+    }
+    if deployment.side() == Side::Node {
+        deployment.set_release(stand_ins, RESTARTED)?;
+        let view = deployment.view_after_restarts(stand_ins)?;
+        let mut differences = view.differences(&control[RELEASES.len()]);
+        differences.retain(|one| one.fact.kind == Kind::Content);
+        verdict.add("restarts", Verdict::of_differences(&differences, ""));
     }
     Ok(verdict)
 }
