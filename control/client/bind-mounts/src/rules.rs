@@ -145,19 +145,21 @@ pub(crate) fn unnamed_uses<'a>(facts: &Facts<'a>, plan: &Plan) -> Vec<Use<'a>> {
     uses
 }
 
-/// The image's volumes that a mount of the service used to replace, and no longer does. They also
-/// hide the data of a mount that has moved to a parent directory.
-fn uncovered_volumes(facts: &Facts<'_>, service: &Service) -> Vec<docker::Mount> {
-    let Some(declared) = facts.survey.image_volumes(&service.image_names()) else {
-        return Vec::new();
-    };
-    let mut open = declared.clone();
+/// The paths that the image declares, and at which the service mounts nothing. `None` if no node has it.
+fn open_volumes(facts: &Facts<'_>, service: &Service) -> Option<BTreeSet<String>> {
+    let mut open = facts.survey.image_volumes(&service.image_names())?.clone();
     for mount in service.mounts() {
         open.remove(&clean_path(target_of(mount)));
     }
-    if open.is_empty() {
+    Some(open)
+}
+
+/// The image's volumes that a mount of the service used to replace, and no longer does. They also
+/// hide the data of a mount that has moved to a parent directory.
+fn uncovered_volumes(facts: &Facts<'_>, service: &Service) -> Vec<docker::Mount> {
+    let Some(mut open) = open_volumes(facts, service).filter(|open| !open.is_empty()) else {
         return Vec::new();
-    }
+    };
     let records = facts.past.mounts.iter().map(|former| &former.record);
     let own = records.filter(|record| record.service == service.name);
     let uncovered = own.filter(|record| open.remove(&clean_path(&record.target)));

@@ -103,7 +103,7 @@ fn container_of(spec: &ServiceSpec) -> Option<&TaskSpecContainerSpec> {
     spec.task_template.as_ref()?.container_spec.as_ref()
 }
 
-fn image_of(spec: &ServiceSpec) -> String {
+pub(crate) fn image_of(spec: &ServiceSpec) -> String {
     container_of(spec).and_then(|container| container.image.clone()).unwrap_or_default()
 }
 

@@ -149,7 +149,7 @@ pub struct Owner {
     pub service: String,
     /// Whether it was removed.
     pub is_removed: bool,
-    /// Its image, if its stack's last revision has the service.
+    /// Its image, if it exists or its stack's last revision has it.
     pub image: Option<String>,
     /// The slot whose volumes a single replica gets.
     pub slot: u64,

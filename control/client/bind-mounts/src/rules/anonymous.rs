@@ -1,12 +1,13 @@
 //! Hands kept anonymous volumes to the service that replaces their owner.
 //!
 //! An image's `VOLUME` appears in no specification, so a rename is recognised by the image alone.
-use super::{Guard, Use};
+use super::{Guard, Use, open_volumes};
 use crate::{
     Fate, Orphan, Owner, PlannedMount, Remedy, Rule, Service, Weight,
     past::{Former, software},
     stack::target_of,
 };
+use shoal_common::clean_path;
 use shoal_labels::{ANONYMOUS, ANONYMOUS_OF, Anonymous};
 use shoal_model::{
     data::{DataId, anonymous_name},
@@ -90,6 +91,7 @@ impl<'a> Guard<'a> {
             }
             if let Some(owner) = owners.get(&*service.name) {
                 self.hand_over(service, owner, orphans.get(&*owner.service).copied());
+                self.check_new_image(service, owner);
             } else if service.deployed.is_none() {
                 let targets = anonymous_targets(service.mounts()).map(str::to_owned);
                 self.plan.new_anonymous.insert(service.name.clone(), targets.collect());
@@ -169,6 +171,32 @@ impl<'a> Guard<'a> {
         }
     }
 
+    /// A new image may drop or move a `VOLUME` that has been written.
+    fn check_new_image(&mut self, service: &Service, owner: &Owner) {
+        let facts = self.facts;
+        let before = facts.survey.image_volumes(owner.image.as_slice());
+        let Some((before, after)) = before.zip(open_volumes(facts, service)) else { return };
+        for target in before.difference(&after) {
+            let old = self.anonymous_record(&owner.service, owner, target);
+            let is_mounted = service.mounts().iter().any(|it| clean_path(target_of(it)) == *target);
+            if is_mounted
+                || !facts.claims.all.has(&old.data)
+                || facts.past.was_converted(&old.data)
+                || self.may_leave(&old)
+            {
+                continue;
+            }
+            let name = &service.name;
+            let danger = format!(
+                "the new image of {name} has no volume at {target}, while its data is in {}",
+                facts.place_of(&old)
+            );
+            let step = format!("# in {name}, add {target} to `volumes`");
+            let keep = Remedy::step("To keep using that data, edit the file", step);
+            self.object(Rule::LeftData, danger, vec![keep, Remedy::leave(&old.data)]);
+        }
+    }
+
     fn anonymous_record(&self, service: &str, owner: &Owner, target: &str) -> MountRecord {
         let data = owner.id.volume(owner.slot, target);
         MountRecord {
@@ -195,6 +223,7 @@ impl<'a> Guard<'a> {
             named.age < age
                 || named.age == age
                     && named.record.service == owner.service
+                    && clean_path(&named.record.target) == clean_path(&record.target)
                     && !matches!(named.record.data, DataId::Anonymous(_))
         });
         if was_hidden

@@ -1,5 +1,8 @@
 //! No mount gets empty or outdated storage while its data is elsewhere.
-use super::{Guard, Use, anonymous::Owners, lineage::Lineage, relatives::Relatives, unnamed_uses};
+use super::{
+    Guard, Use, anonymous::Owners, lineage::Lineage, open_volumes, relatives::Relatives,
+    unnamed_uses,
+};
 use crate::{
     PastMount, Remedy, Replicas, Rule, Service, Weight,
     content::Content,
@@ -8,9 +11,10 @@ use crate::{
     past::{Former, software},
     stack::joined,
 };
+use shoal_common::clean_path;
 use shoal_files::{PathKind, PathReport};
 use shoal_labels::{BACKUP, BACKUP_EXCLUDE, BACKUP_KEEP};
-use shoal_model::{data::DataId, stacks::MountRecord};
+use shoal_model::{binds::is_within, data::DataId, stacks::MountRecord};
 
 const MOUNT_AGAIN: &str = "To keep using that data, edit the file";
 
@@ -41,6 +45,7 @@ impl Guard<'_> {
                 }
                 None if relative.is_none() => {
                     self.mention_namesake(used);
+                    self.check_hidden(used);
                     first.push(used);
                 }
                 _ => {}
@@ -55,11 +60,12 @@ impl Guard<'_> {
                 && !relative.is_running
                 && self.is_newer(relative, own)
             {
-                self.check_unnamed(used, &facts.past.today(&facts.stack.name, relative));
+                let former = facts.past.today(&facts.stack.name, relative);
+                self.check_unnamed(used.service, &used.record.target, &former);
             } else if let Some(former) = former
                 && anonymous.is_none()
             {
-                self.check_unnamed(used, former);
+                self.check_unnamed(used.service, &used.record.target, former);
             }
         }
         for Former { record, .. } in lineage.ended() {
@@ -114,7 +120,12 @@ impl Guard<'_> {
         let undoes_conversion = is_stale && facts.past.was_converted(&new.data);
         let is_equal = !undoes_conversion
             && matches!(had, Content::Files(report) if report.is_same_as(&found));
+        // What the service has written there is in no volume that was mounted beside it.
+        let hides_writes = matches!(old.data, DataId::Anonymous(_))
+            && facts.claims.all.has(&old.data)
+            && facts.past.in_use.contains(new.data.as_str());
         let is_filled = match found.kind {
+            _ if hides_writes => false,
             // Any checkout may have tracked files, or its owner's test data.
             PathKind::Directory | PathKind::Binary if self.is_sent_first(used) => false,
             PathKind::Directory if used.is_of_project() && new.data.host_path().is_some() => {
@@ -136,6 +147,7 @@ impl Guard<'_> {
         }
         let storage = match found.kind {
             _ if is_stale => "an outdated copy",
+            _ if hides_writes => "other storage",
             PathKind::Directory | PathKind::Binary => "only this checkout's files",
             _ => "empty storage",
         };
@@ -150,7 +162,13 @@ impl Guard<'_> {
             new.data
         );
         let mut remedies = Vec::from_iter(self.copy_remedy(used, former, is_stale));
-        if !matches!(old.data, DataId::Anonymous(_)) {
+        if hides_writes {
+            let step = format!(
+                "# in {}, mount a volume with a new name at {}, and deploy again",
+                new.service, new.target
+            );
+            remedies.push(Remedy::step("To take the data along, first edit the file", step));
+        } else if !matches!(old.data, DataId::Anonymous(_)) {
             let position = if is_stale { 0 } else { remedies.len() };
             remedies.insert(position, self.mount_again(used.service, &new.target, old));
         }
@@ -365,20 +383,39 @@ impl Guard<'_> {
         }
     }
 
+    /// A renamed service may mount its data above the former path, where its image then puts a volume.
+    fn check_hidden(&mut self, used: &Use<'_>) {
+        let facts = self.facts;
+        let open = open_volumes(facts, used.service).into_iter().flatten();
+        for target in open.filter(|target| is_within(target, &used.record.target)) {
+            let was_there = |former: &&Former<'_>| {
+                let old = &former.record;
+                former.age <= 1
+                    && old.data == used.record.data
+                    && old.is_writable
+                    && clean_path(&old.target) == target
+                    && !former.is_inactive
+                    && !facts.services.contains_key(&*old.service)
+            };
+            if let Some(former) = facts.past.mounts.iter().find(was_there) {
+                self.check_unnamed(used.service, &target, former);
+            }
+        }
+    }
+
     /// An anonymous volume or a tmpfs takes the place of named data.
-    fn check_unnamed(&mut self, used: &Use<'_>, former: &Former<'_>) {
+    fn check_unnamed(&mut self, service: &Service, target: &str, former: &Former<'_>) {
         let old = &former.record;
         if self.may_leave(old) || former.mount.is_some_and(is_disposable) {
             return;
         }
         if self.facts.content_of(old).may_exist() || self.facts.is_gone(old) {
-            let MountRecord { service, target, .. } = &used.record;
             let place = self.facts.place_of(old);
             let danger = format!(
-                "{service} at {target} would get empty storage, while its data is in {place}"
+                "{} at {target} would get empty storage, while its data is in {place}",
+                service.name
             );
-            let remedies =
-                vec![self.mount_again(used.service, target, old), Remedy::leave(&old.data)];
+            let remedies = vec![self.mount_again(service, target, old), Remedy::leave(&old.data)];
             self.object(Rule::LeftData, danger, remedies);
         }
     }

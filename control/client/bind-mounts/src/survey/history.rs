@@ -3,6 +3,7 @@ use super::{Neighbour, NodeId, Owner, PastMount, Survey, SurveyRequest};
 use crate::{
     Deployed, PathMap,
     past::{is_unfollowed, records_of},
+    specs::image_of,
     stack::{by_target, target_of},
 };
 use shoal_labels::{CRONJOB_SCHEDULE, SCHEDULE};
@@ -79,6 +80,10 @@ impl Survey {
         let earlier = survey.earlier.iter().map(|past| &past.record.data);
         let anonymous = survey.owners.iter().flat_map(|owner| &owner.volumes);
         earlier.chain(anonymous).for_each(|data| request.add(data));
+        // Another image may declare other volumes.
+        for image in survey.owners.iter().filter_map(|owner| owner.image.clone()) {
+            request.wants_engines |= request.images.insert(image);
+        }
         survey.add_conversions(state, request);
         if request.is_rollback {
             request.specs.iter_mut().for_each(|spec| survey.mount_present_volumes(state, spec));
@@ -160,7 +165,9 @@ impl Survey {
                 {
                     let service = service.to_owned();
                     self.owners.push(Owner {
-                        image: images.get(&service).cloned(),
+                        image: live
+                            .map(|live| image_of(&live.spec))
+                            .or_else(|| images.get(&service).cloned()),
                         slot: id.first_slot(state, live)?,
                         id,
                         stack: stack.to_owned(),

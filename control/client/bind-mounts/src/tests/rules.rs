@@ -1,7 +1,7 @@
 //! What stops a deployment, and what must not. `shoal-stack-plan` tests whole sequences of edits.
 use super::*;
 use shoal_model::{
-    data::DataId,
+    data::{AnonymousOwner, DataId},
     engines::{
         ComposeLabels, Container, ContainerMount, DockerState, Engine, EngineReport, EngineVolume,
     },
@@ -117,6 +117,63 @@ fn a_mount_does_not_leave_a_path_at_which_its_image_would_put_an_empty_volume() 
             case.stack.consents.leave_data.push("rows".into());
             case.plan().unwrap();
         }
+    }
+}
+
+#[test]
+fn a_renamed_service_s_mount_is_not_hidden_either_but_a_tool_may_mount_the_data_anywhere() {
+    for (target, is_renamed, stops) in
+        [("/db", true, true), ("/backup", true, false), ("/db", false, false)]
+    {
+        let mut case = Case::outside();
+        case.service("shop_new", &[&format!("rows:{target}")]).image = "db".into();
+        case.volume("rows", PathKind::Directory);
+        case.engines("n1").image_volumes.insert("db".into(), ["/db/data".to_owned()].into());
+        if is_renamed {
+            case.orphan("shop_db", "rows:/db/data").fate = Fate::Pruned;
+        } else {
+            case.service("shop_db", &["rows:/db/data"]);
+            case.runs("n1", "rows:/db/data");
+        }
+        assert_eq!(case.plan().is_err(), stops, "{target} {is_renamed}");
+    }
+}
+
+#[test]
+fn a_written_anonymous_volume_is_neither_hidden_by_a_moved_mount_nor_dropped_by_a_new_image() {
+    for (mount, image, is_written, cause) in [
+        ("rows:/db/data", "db:17", true, Some("shop_db at /db/data would get other storage")),
+        ("rows:/db", "db:18", true, Some("the new image of shop_db has no volume at /db/data")),
+        ("rows:/db/data", "db:17", false, None),
+        ("rows:/db", "db:18", false, None),
+        ("rows:/db", "db:17.1", true, None),
+        ("rows:/db", "db:unknown", true, None),
+    ] {
+        let mut case = Case::outside();
+        case.service("shop_db", &[mount]).image = image.into();
+        case.runs("n1", "rows:/db").image = "db:17".into();
+        case.volume("rows", PathKind::Directory);
+        let id = AnonymousOwner::new(&"a".repeat(25), None);
+        let anonymous = id.volume(1, "/db/data");
+        case.volume(&anonymous, PathKind::Directory);
+        case.survey.claims.retain(|claim| is_written || claim.name != anonymous.as_str());
+        case.survey.owners.push(Owner {
+            id,
+            stack: "shop".into(),
+            service: "shop_db".into(),
+            is_removed: false,
+            image: Some("db:17".into()),
+            slot: 1,
+            volumes: [anonymous.clone()].into(),
+        });
+        for (image, path) in [("db:17", "/db/data"), ("db:17.1", "/db/data"), ("db:18", "/db")] {
+            case.engines("n1").image_volumes.insert(image.into(), [path.to_owned()].into());
+        }
+        if let Some(cause) = cause {
+            assert!(case.refusal().contains(cause), "{}", case.refusal());
+            case.stack.consents.leave_data.push(anonymous.to_string());
+        }
+        case.plan().unwrap();
     }
 }
 
