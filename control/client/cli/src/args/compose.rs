@@ -103,7 +103,9 @@ pub enum ComposeCommand {
 }
 
 /// `compose up`.
+// Compose's `-V` renews anonymous volumes, so it must not print the version and succeed.
 #[derive(Args, Clone, Debug)]
+#[command(disable_version_flag = true)]
 pub struct ComposeUp {
     /// Services to deploy, with those that they depend on (default: all)
     pub services: Vec<String>,
