@@ -67,6 +67,9 @@ pub(crate) async fn run(client: &Client, command: NodeCommand) -> CliResult<()> 
                 }
                 let (id, version) = (at(&current, "/ID"), &current["Version"]["Index"]);
                 client.post(&format!("/nodes/{id}/update?version={version}"), &spec).await?;
+                if move_volumes {
+                    volume_move::after_drain(client, &current).await?;
+                }
                 println!("{node}");
                 if drains
                     && !spec["Labels"][DRAIN_MOVES_LABEL]

@@ -48,7 +48,8 @@ use tokio::time::sleep;
 /// Interval between requests while a stack ends.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// States in which a task has no running container.
-const ENDED: [&str; 6] = ["complete", "shutdown", "failed", "rejected", "remove", "orphaned"];
+pub(super) const ENDED: [&str; 6] =
+    ["complete", "shutdown", "failed", "rejected", "remove", "orphaned"];
 
 /// Kinds of objects, in the order in which a stack's are removed: path in the API, word for users,
 /// and pointers to the name and the id.

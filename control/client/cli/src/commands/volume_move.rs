@@ -1,7 +1,7 @@
 //! `volume move`, and the moves before a drain. The leader moves; this only asks and watches.
 mod followers;
 
-use super::{task, transfer_progress::TransferProgress, volume_copies};
+use super::{stack::ENDED, task, transfer_progress::TransferProgress, volume_copies};
 use crate::{
     args::VolumeMove,
     client::Client,
@@ -11,14 +11,20 @@ use crate::{
 use followers::Followers;
 use serde_json::Value;
 use shoal_common::clean_path;
+use shoal_labels::{ANONYMOUS, Anonymous};
 use shoal_model::{MoveStatus, VolumeCopy, data::DataId};
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 use tokio::time::sleep;
 
 const PATH: &str = "/shoal/volume-moves";
 const POLL: Duration = Duration::from_millis(100);
 /// How long the managers may be out of reach, for an election or a restart.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The leader claims a volume in the transaction after its task's last report.
+const CLAIM_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(client: &Client, asked: &VolumeMove) -> CliResult<()> {
     match transfer(client, asked).await? {
@@ -68,9 +74,6 @@ async fn transfer(
 /// Moves the volumes that services have on a node, one after the other.
 pub(super) async fn all_from(client: &Client, node: &str) -> CliResult<()> {
     let node: Value = client.get(&format!("/nodes/{}", escape(node))).await?;
-    let is_claimed = |c: &VolumeCopy| {
-        c.node_id == at(&node, "/ID") && c.state == "current" && !c.services.is_empty()
-    };
     let unused = unused_paths(client, at(&node, "/ID")).await?;
     for path in &unused {
         println!(
@@ -78,7 +81,45 @@ pub(super) async fn all_from(client: &Client, node: &str) -> CliResult<()> {
             at(&node, "/Description/Hostname")
         );
     }
-    let is_due = |copy: &VolumeCopy| is_claimed(copy) && !unused.contains(&copy.name);
+    move_claimed(client, at(&node, "/ID"), |name| !unused.iter().any(|path| path == name)).await
+}
+
+/// Moves the anonymous volumes whose first write is only noticed when the drain stops their tasks.
+pub(super) async fn after_drain(client: &Client, node: &Value) -> CliResult<()> {
+    let id = at(node, "/ID");
+    let services: Vec<Value> = client.get("/services").await?;
+    let keeping = services.iter().filter(|service| {
+        let value = service["Spec"]["Labels"][ANONYMOUS].as_str();
+        value.map(Anonymous::parse) == Some(Ok(Anonymous::Keep))
+    });
+    let keeping = BTreeSet::from_iter(keeping.map(|service| at(service, "/ID")));
+    if keeping.is_empty() || at(node, "/Status/State") != "ready" {
+        return Ok(());
+    }
+    let may_write = |task: &Value| {
+        keeping.contains(at(task, "/ServiceID")) && !ENDED.contains(&at(task, "/Status/State"))
+    };
+    let began = Instant::now();
+    while began.elapsed() < PATIENCE
+        && task::find(client, "node", &[id.to_owned()], &[]).await?.iter().any(may_write)
+    {
+        sleep(POLL).await;
+    }
+    sleep(CLAIM_DELAY).await;
+    move_claimed(client, id, |name| matches!(DataId::parse(name), DataId::Anonymous(_))).await
+}
+
+async fn move_claimed(
+    client: &Client,
+    node: &str,
+    is_wanted: impl Fn(&str) -> bool,
+) -> CliResult<()> {
+    let is_due = |copy: &VolumeCopy| {
+        copy.node_id == node
+            && copy.state == "current"
+            && !copy.services.is_empty()
+            && is_wanted(&copy.name)
+    };
     while let Some(copy) = volume_copies::all(client, false).await?.into_iter().find(is_due) {
         let asked =
             VolumeMove { volume: copy.name, from: Some(copy.node_id), ..Default::default() };
