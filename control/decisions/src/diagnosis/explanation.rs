@@ -11,7 +11,7 @@ use shoal_labels::{ALLOW_FROM, ALLOW_TO, CANARY_WEIGHT, WATCH, Watch};
 use shoal_model::{
     ExplainedNode, ExplainedTask, Node, NodeState, PUBLISH_ADDRESSES_LABEL, PortAddresses, Service,
     ServiceExplanation, ServiceTaskCounts, State, Task, TaskState, TaskStatus, Timestamp,
-    UpdateStatus, cluster_attachments, host_mode_ports, requested_ports,
+    UpdateStatus, cluster_attachments, hooks::HookPoint, host_mode_ports, requested_ports,
 };
 use std::{cell::Cell, sync::Arc};
 
@@ -116,7 +116,9 @@ pub(super) fn why_waiting(state: &State, task: &Task, now: Timestamp) -> String 
             task.status.message.clone()
         }
         TaskState::Ready => "the task starts when its predecessor has stopped".to_owned(),
-        TaskState::Starting => "its health check has not succeeded yet".to_owned(),
+        TaskState::Starting if !task.status.message.contains(HookPoint::PostStart.key()) => {
+            "its health check has not succeeded yet".to_owned()
+        }
         _ => task.status.message.clone(),
     }
 }

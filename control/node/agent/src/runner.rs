@@ -262,7 +262,8 @@ impl RunnerContext {
         self.record(task, Some(Start::ThisBoot)).await?;
         // Clients look into a container that is not healthy yet.
         let created = self.status_of(task, &id).await;
-        self.report(task, TaskState::Starting, "starting", None, created);
+        let message = hooks::starting_message(&assigned.task);
+        self.report(task, TaskState::Starting, message, None, created);
         // A successor waits for this container only from that report on.
         check_stop(orders)?;
         self.runtime

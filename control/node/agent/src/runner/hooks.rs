@@ -2,7 +2,7 @@
 use super::{Order, RunnerContext, Stop, failed, stop_requested};
 use shoal_containers::{ExecSpec, RuntimeError};
 use shoal_model::{
-    Task,
+    Task, TaskState,
     hooks::{Hook, HookPoint},
 };
 use std::time::Duration;
@@ -10,6 +10,12 @@ use tokio::{sync::watch, time::timeout};
 
 /// A task that is killed without a grace period still has this long for its hooks.
 const MIN_PRE_STOP_TIME: Duration = Duration::from_secs(10);
+/// A hook can notice its container's end this long before the shim reports it.
+const EXIT_DELAY: Duration = Duration::from_secs(3);
+/// The exit code of a hook that the kernel kills with its container.
+const KILLED: i32 = 128 + 9;
+/// Docker's message for the state.
+const STARTING: &str = "starting";
 /// How much of a failed hook's last output is shown, bytes.
 const SHOWN_OUTPUT: usize = 300;
 
@@ -25,6 +31,25 @@ enum HookError {
     Lost,
 }
 
+impl HookError {
+    fn may_follow_exit(&self) -> bool {
+        match self {
+            HookError::Label(_) => false,
+            HookError::Exit { code, .. } => *code == KILLED,
+            HookError::Start(_) | HookError::Lost => true,
+        }
+    }
+}
+
+/// The message of a task whose container starts. Clients wait while it names the hooks.
+pub(super) fn starting_message(task: &Task) -> &'static str {
+    if has_post_start(task) { "its post_start hooks have not finished yet" } else { STARTING }
+}
+
+fn has_post_start(task: &Task) -> bool {
+    HookPoint::PostStart.hooks(&task.spec).is_ok_and(|hooks| !hooks.is_empty())
+}
+
 impl RunnerContext {
     /// A task whose hook fails is not set up, so it fails too.
     pub(super) async fn run_post_start(
@@ -38,14 +63,20 @@ impl RunnerContext {
             outcome = self.run_hooks(task, container, HookPoint::PostStart) => outcome,
             () = stop_requested(orders) => return Err(Stop::Requested),
         };
-        match outcome {
-            // The exit of an ended container says more than the hook that ended with it.
-            Err(error) if self.runs(container) => {
-                self.stop(Some(container)).await;
-                Err(failed(format!("a post_start hook has failed: {error}")))
+        let Err(error) = outcome else {
+            if has_post_start(task) {
+                self.report(&task.id, TaskState::Starting, STARTING, None, None);
             }
-            _ => Ok(()),
+            return Ok(());
+        };
+        // The exit of an ended container says more than the hook that ended with it.
+        let delay = if error.may_follow_exit() { EXIT_DELAY } else { Duration::ZERO };
+        if timeout(delay, self.runtime.wait(container)).await.is_ok() {
+            tracing::debug!(task = task.id, %error, "the container has ended before its hooks");
+            return Ok(());
         }
+        self.stop(Some(container)).await;
+        Err(failed(format!("a post_start hook has failed: {error}")))
     }
 
     /// The task stops whatever its hooks do. `grace` replaces the container's grace period.

@@ -7,6 +7,7 @@ use crate::{
     text::{at, number},
 };
 use serde_json::Value;
+use shoal_model::hooks::HookPoint;
 use shoal_stackfile::Condition;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -145,12 +146,12 @@ impl Standing {
         let count =
             |states: &[&str]| newest.values().filter(|t| states.contains(&state(t))).count();
         let has_ended = may_end && count(&["complete"]) == newest.len().max(1);
+        let started = newest.values().filter(|task| has_started(task)).count();
         self.good = count(&["running", "complete"]);
         self.running_since = progress.converged.then(|| self.running_since.unwrap_or(now));
         let update = at(service, "/UpdateStatus/State");
         // In a rollback the tasks that run are those of the earlier release.
-        self.has_started = update != "rollback_started"
-            && (self.has_started || count(&["starting", "running", "complete"]) > 0);
+        self.has_started = update != "rollback_started" && (self.has_started || started > 0);
         // A migration may be given many attempts, to wait for its database.
         let retries = usize::try_from(number(policy, "/MaxAttempts")).ok();
         let attempts = iteration.and(retries).map_or(MAX_FAILURES, |n| MAX_FAILURES.max(n + 1));
@@ -158,8 +159,7 @@ impl Standing {
             || self.running_since.is_some_and(|since| now - since >= monitor(service))
             || !newest.values().any(|task| is_news(task));
         let is_updating = ["updating", "rollback_started"].contains(&update);
-        let is_starting =
-            !is_updating && count(&["starting", "running", "complete"]) == newest.len().max(1);
+        let is_starting = !is_updating && started == newest.len().max(1);
         self.starting_since = is_starting.then(|| self.starting_since.unwrap_or(now));
         // An update that tolerates failures keeps the old task, and retries its successor for ever.
         let is_stuck = update == "updating"
@@ -195,6 +195,14 @@ impl Standing {
         let counts = progress.lines.first().map(|(_, text)| text.as_str());
         self.text = Vec::from_iter(counts.into_iter().chain(remark)).join(": ");
         Ok(())
+    }
+}
+
+/// Compose waits for a container's hooks, but not for its health check.
+fn has_started(task: &Value) -> bool {
+    match state(task) {
+        "starting" => !at(task, "/Status/Message").contains(HookPoint::PostStart.key()),
+        other => ["running", "complete"].contains(&other),
     }
 }
 
