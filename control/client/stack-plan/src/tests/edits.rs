@@ -4,9 +4,11 @@
 //! and the leader's decisions are the real ones. Disks and agents are models.
 //!
 //! A `user` renames the parts of one project. A `team` runs several projects, with replicas and
-//! constraints, and also uses Docker's client.
+//! constraints, and also uses Docker's client. An `operator` stops and restarts one service, loses its
+//! nodes, and uses its volume without it.
 mod checkout;
 mod leader;
+mod operator;
 mod project;
 mod site;
 mod team;
@@ -15,6 +17,7 @@ mod world;
 
 use crate::{Request, Resolve, plan};
 use checkout::{Checkout, Machine};
+use operator::{Flaw, Operator, Storage};
 use serde_json::json;
 use shoal_bind_mounts::Rule;
 use std::{collections::BTreeMap, ops::Range};
@@ -67,6 +70,24 @@ fn without_any_one_rule_some_sequence_does_harm() {
             Rule::ExternalVolume => harm == Harm::CreatedExternal,
         });
         assert!(is_found, "{rule:?}");
+    }
+}
+
+#[test]
+fn every_kind_of_storage_outlasts_stops_lost_nodes_and_standalone_use() {
+    for (seed, storage) in seeds(SEQUENCES).zip(operator::KINDS.into_iter().cycle()) {
+        let mut operator = Operator::new(seed, storage, None);
+        let outcome = operator.work();
+        assert_eq!(outcome, Ok(()), "seed {seed}, {storage:?}: {:#?}", operator.diary);
+    }
+    for (storage, flaw) in [
+        (Storage::Anonymous, Flaw::NoReports),
+        (Storage::Named, Flaw::MountsAnywhere),
+        (Storage::OfSlot, Flaw::RemovesUnmounted),
+    ] {
+        let mut outcomes =
+            seeds(SEQUENCES).map(|seed| Operator::new(seed, storage, Some(flaw)).work());
+        assert!(outcomes.any(|outcome| outcome == Err(Harm::LostFiles)), "{flaw:?}");
     }
 }
 

@@ -1,5 +1,5 @@
 //! Runs the leader's real calls and cores on the [`World`], and plays the nodes' agents.
-use super::world::{NODES, Place, World};
+use super::world::{FILE_SERVER, NODES, Place, World};
 use crate::Spec as _;
 use shoal_decisions::{
     anonymous, backups, calls, dangers, deletion, needs,
@@ -7,9 +7,11 @@ use shoal_decisions::{
     volume_copies,
 };
 use shoal_model::{
-    Change, Object, RegistryAuth, Service, Task, TaskState,
+    Change, NodeState, Object, RegistryAuth, Service, Task, TaskState,
     binds::{FilesImage, mounts_of, seed_of},
-    data::{AnonymousOwner, DataId, DeletionRequest, LAST_SLOTS, NodeId, SlotNodes},
+    data::{
+        AnonymousOwner, DataId, DeletionRequest, LAST_SLOTS, Naming, NodeId, SlotNodes, StorageKind,
+    },
     docker::{MountType, ServiceSpec},
     stacks::services_of,
 };
@@ -97,7 +99,7 @@ impl World {
         self.settle();
     }
 
-    fn delete(&mut self, place: &Place) {
+    pub(super) fn delete(&mut self, place: &Place) {
         let mut node = self.state.nodes[&*place.node].clone();
         node.description.as_mut().unwrap().volumes.retain(|name| *name != place.name);
         self.apply(vec![Change::Put(Object::Node(node.into()))]);
@@ -149,7 +151,9 @@ impl World {
 
     fn run_agents(&mut self) {
         let open = self.state.tasks.values().filter(|task| {
+            let node = task.node_id.as_ref().and_then(|id| self.state.nodes.get(id));
             task.is_assigned()
+                && node.is_some_and(|node| node.status.state == NodeState::Ready)
                 && !task.status.state.is_terminal()
                 && task.status.state < task.desired
         });
@@ -170,10 +174,20 @@ impl World {
     fn start(&mut self, task: &Task) {
         let mut mounts = mounts_of(&task.spec).iter();
         let mount = mounts.find(|mount| mount.typ != Some(MountType::IMAGE)).unwrap();
-        let data = DataId::of_mount(mount).unwrap_or_else(|| {
-            let owner = AnonymousOwner::kept_by(&self.state.services[&*task.service_id]).unwrap();
-            owner.volume(task.slot, mount.target.as_ref().unwrap())
-        });
+        let service = &self.state.services[&*task.service_id];
+        let data = match DataId::of_mount(mount) {
+            Some(written) => Naming::of(written, service, task.slot).data().unwrap(),
+            None => {
+                let owner = AnonymousOwner::kept_by(service).unwrap();
+                owner.volume(task.slot, mount.target.as_ref().unwrap())
+            }
+        };
+        if StorageKind::of(mount).is_shared() {
+            let place = Place::new(FILE_SERVER, &data);
+            self.stored(&place);
+            self.mounted.insert(task.id.clone(), place);
+            return;
+        }
         let place = Place::new(task.node_id.as_ref().unwrap(), &data);
         assert!(NODES.contains(&place.node.as_str()));
         let seed = seed_of(mount).and_then(FilesImage::parse);
@@ -183,6 +197,20 @@ impl World {
             stored.sent.merge_list(&id, &tree, &mut stored.files).unwrap();
         }
         self.mounted.insert(task.id.clone(), place);
+    }
+
+    /// Lets the tasks that have this anonymous volume report its first write.
+    pub(super) fn report_write(&mut self, place: &Place) {
+        let writers = self.mounted.iter().filter(|(_, mounted)| *mounted == place);
+        let reports = writers.map(|(id, _)| {
+            let mut task = self.state.tasks[id].clone();
+            let container = task.status.container.get_or_insert_default();
+            container.written_volumes = vec![place.name.clone()];
+            Change::Put(Object::Task(task.into()))
+        });
+        if matches!(DataId::parse(&place.name), DataId::Anonymous(_)) {
+            self.apply_any(reports.collect());
+        }
     }
 
     /// Why the service's tasks without a node wait.

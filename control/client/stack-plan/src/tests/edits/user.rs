@@ -314,6 +314,7 @@ impl User {
         files.insert_file(&format!("content/row{}", self.diary.len()), b"row");
         memory.files = files.filled_files().cloned().collect();
         memory.data.clone_from(&place.name);
+        self.world.report_write(place);
         if spec.image().starts_with("queue") && !memory.has_backups {
             memory.has_backups = true;
             spec.set_label(BACKUP, "@daily");

@@ -20,6 +20,8 @@ use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
 pub(super) const PROJECT_NODE: &str = "n1";
 pub(super) const NODES: [&str; 3] = [PROJECT_NODE, "n2", "n3"];
+/// Stands for the node of a volume that all nodes can mount.
+pub(super) const FILE_SERVER: &str = "nas";
 
 /// A volume or path on one node.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -260,6 +262,10 @@ impl World {
             claims.sort();
         }
         self.apply(vec![Change::Put(Object::Node(node.into()))]);
+        self.stored(place)
+    }
+
+    pub(super) fn stored(&mut self, place: &Place) -> &mut Stored {
         self.disks.entry(place.clone()).or_insert_with(|| Stored {
             files: Tree::empty_directory(),
             sent: SentFiles::default(),
