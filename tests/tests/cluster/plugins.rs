@@ -1,6 +1,6 @@
 //! Volume plugins on a node, used through the real docker client.
 
-use crate::fixture::{Scene, cluster};
+use crate::fixture::{Scene, cluster, own_swarm, sh};
 use anyhow::ensure;
 use shoal_tests::{Node, patiently, wait_for};
 use std::{
@@ -8,6 +8,7 @@ use std::{
     os::unix::net::UnixListener,
     path::{Path, PathBuf},
     process::{Child, Stdio},
+    time::Duration,
 };
 
 /// Where a daemon looks for plugins. Each node has its own `/run`.
@@ -101,6 +102,49 @@ fn a_task_runs_where_its_volume_s_plugin_is_and_reads_its_files() {
         node.docker(&["volume", "rm", "plugin-far"])?.ok()
     })
     .unwrap();
+}
+
+#[test]
+fn a_single_replica_that_is_cut_off_stops_writing_before_its_successor_starts() {
+    let cluster = own_swarm(3);
+    let manager = cluster.node(0);
+    let storage = cluster.directory().join("storage");
+    fs::create_dir(&storage).unwrap();
+    let _plugins = [1, 2].map(|index| {
+        Rclone::start(cluster.node(index), &cluster.directory().join(format!("rclone{index}")))
+    });
+    // The names of the files, in their order, show who wrote when.
+    let writers = || -> Vec<String> {
+        let entries = fs::read_dir(&storage).unwrap().map(|entry| entry.unwrap().file_name());
+        let mut names = Vec::from_iter(entries.map(|name| name.into_string().unwrap()));
+        names.sort();
+        let hosts = names.iter().filter_map(|name| name.split_once('.')).map(|(_, host)| host);
+        let mut hosts = Vec::from_iter(hosts.filter(|host| !host.contains('.')).map(str::to_owned));
+        hosts.dedup();
+        hosts
+    };
+    let create = format!(
+        "shoal service create -q --name db --no-resolve-image --hostname '{{{{.Node.Hostname}}}}' \
+         --mount volume-driver=rclone,src=rows,dst=/far,volume-opt=remote={} shoal-web:1 \
+         sh -c 'while :; do echo row >/far/$(date +%s).$(hostname); sleep 0.5; done'",
+        storage.display()
+    );
+    sh(manager, &create);
+    let place = sh(manager, "shoal service ps --format '{{.Node}}' db");
+    let first = if place == "node2" { 1 } else { 2 };
+    wait_for("the lease", patiently(), || {
+        ensure!(manager.logs().contains("confirmed: {\"slot:"));
+        Ok(())
+    })
+    .unwrap();
+    cluster.cut(first).unwrap();
+    wait_for("the successor", patiently() + Duration::from_secs(60), || {
+        ensure!(writers().len() > 1);
+        Ok(())
+    })
+    .unwrap();
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(writers().len(), 2, "{:?}", writers());
 }
 
 #[test]

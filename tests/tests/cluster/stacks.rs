@@ -3,6 +3,7 @@
 mod compose_commands;
 mod history;
 mod names;
+mod own_files;
 mod shared_volumes;
 
 use crate::fixture::cluster;
