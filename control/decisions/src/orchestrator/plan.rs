@@ -89,7 +89,7 @@ pub(super) struct Plan<'a> {
     new_id: &'a mut dyn FnMut() -> String,
     changes: Vec<Change>,
     pub(super) claims: ClaimEdits,
-    /// Those of the service that is being reconciled.
+    /// The tasks that have the kept files of the service that is being reconciled.
     pub(super) holders: Holders<'a>,
     touched: BTreeSet<String>,
     /// Services whose tasks were changed by a node's core. They are processed in the next call.

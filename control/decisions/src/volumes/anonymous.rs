@@ -39,7 +39,7 @@ pub(super) fn written(service: &Service, task: &Task) -> Vec<DataId> {
     mounted(&owner, &task.spec, task.slot, names.map(String::as_str).collect())
 }
 
-/// Those of the names that are the slot's volumes, unless another mount has taken their place.
+/// The slot's volumes among `names`, except the volumes that another mount has replaced.
 fn mounted(
     owner: &AnonymousOwner,
     template: &TaskSpec,

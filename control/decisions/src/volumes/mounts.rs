@@ -195,7 +195,7 @@ pub(crate) fn own_volumes(state: &State, service: &Service, task: &Task) -> Vec<
     owned(service, of_task(state, service, task))
 }
 
-/// Those of them that its specification names. They do not depend on the rest of the state.
+/// The task's own volumes that its specification names. They do not depend on the rest of the state.
 pub(crate) fn own_named_volumes(service: &Service, task: &Task) -> Vec<String> {
     owned(service, of_slot(service, &task.spec, task.slot))
 }

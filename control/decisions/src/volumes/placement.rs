@@ -172,7 +172,7 @@ impl<'a> Volumes<'a> {
         }
     }
 
-    /// The node that has files for the task which are not worth waiting for.
+    /// The node with the task's kept files or its project. The task prefers it, but never waits for it.
     fn node_with_files(&self, task: &Task) -> Option<&'a Node> {
         let usable = |id: &str| self.state.nodes.get(id).filter(|node| takes_tasks(node));
         if let Some(node) = task.kept_files.as_ref().and_then(|kept| usable(&kept.node)) {

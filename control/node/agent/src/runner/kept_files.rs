@@ -6,8 +6,8 @@ use shoal_model::AssignedTask;
 use std::sync::Arc;
 
 impl RunnerContext {
-    /// Returns whether the container has got any. An error fails the task, which would otherwise start
-    /// as if nothing had been written.
+    /// Returns whether the container received any files. An error fails the task, which would otherwise
+    /// start as if nothing had been written.
     pub(super) async fn take_files(
         &self,
         assigned: &AssignedTask,
