@@ -165,7 +165,10 @@ fn has_successor(state: &State, old: &Task) -> bool {
 
 /// This fails only in data format 6. Successors then wait for the writer's node.
 fn put(state: &State, pair: &Pair) -> Vec<Change> {
-    STORAGE_LEASES.put(state, &pair.writer, pair).unwrap_or_default()
+    STORAGE_LEASES.put(state, &pair.writer, pair).unwrap_or_else(|error| {
+        tracing::debug!(writer = pair.writer, %error, "cannot record a lease on shared storage");
+        Vec::new()
+    })
 }
 
 #[cfg(test)]
